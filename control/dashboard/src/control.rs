@@ -16,6 +16,7 @@ mod lookups;
 pub(crate) mod losses;
 pub(crate) mod notes;
 pub(crate) mod primaries;
+pub(crate) mod replicas;
 mod slot_requests;
 pub(crate) mod strict;
 mod updates;
@@ -72,7 +73,7 @@ pub(crate) struct Control {
     /// What is stored about the data of each group.
     pub(crate) histories: Histories,
     /// The replicas that confirm keys, by group.
-    pub(crate) replicas: RefCell<BTreeMap<u16, Rc<Replicas>>>,
+    replicas: RefCell<BTreeMap<u16, Rc<Replicas>>>,
     /// Servers in maintenance.
     pub(crate) maintained: RefCell<MaintainedServers>,
     /// What the Sentinels have.

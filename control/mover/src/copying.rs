@@ -140,17 +140,17 @@ pub(crate) async fn hold(work: &Work, state: &mut CopyState) -> Result<MoveEvent
         _ => {
             lock::revert(work).await;
             match ask_tables(&proxies_of(work)).await {
-                Ok(tables) => check_source(work, &tables).map(|()| false),
-                Err(_) => Ok(false),
+                Ok(tables) => check_source(work, &tables).map(|()| None),
+                Err(_) => Ok(None),
             }
         }
     };
     match settled {
-        Ok(true) => {
+        Ok(Some(_)) => {
             with_batch(work, |batch| batch.switch = copy.switch_marks().next().cloned());
             return Ok(MoveEvent::AllAgreed);
         }
-        Ok(false) => {}
+        Ok(None) => {}
         Err(error) => {
             *state = CopyState::Ended;
             note_error(&work.moves, &work.run, work.index, &error);

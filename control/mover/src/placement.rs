@@ -184,7 +184,7 @@ impl<'f> RuleFleet<'f> {
                 primaries: &self.primaries,
                 context: &context,
                 check_driver: &|| self.check_running(),
-                confirmation: &|_| None,
+                replicas: &|_, _| transfer::AwaitedReplicas::default(),
             };
             if !is_confirmed {
                 confirm(change.risk_of_other_clients(&self.reports).await.as_ref())?;
@@ -221,7 +221,7 @@ impl<'f> RuleFleet<'f> {
             primaries: &self.primaries,
             context: &context,
             check_driver: &|| self.check_running(),
-            confirmation: &|_| None,
+            replicas: &|_, _| transfer::AwaitedReplicas::default(),
         };
         let plan = change.plan(&self.reports).await?;
         if is_meant {

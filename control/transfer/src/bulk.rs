@@ -23,7 +23,6 @@
 //! replace it.
 
 use std::collections::VecDeque;
-use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::moves::Comparison;
@@ -34,7 +33,7 @@ use tokio::time::Instant;
 
 use crate::batch_size::BatchSize;
 use crate::compare;
-use crate::confirm::Replicas;
+use crate::confirm::Side;
 use crate::copy::source::ServerVersion;
 use crate::error::key_text;
 use crate::functions;
@@ -88,7 +87,7 @@ pub(crate) async fn move_keys(transfer: &KeyTransfer) -> Result<Transferred, Ser
         big,
         refusal: None,
         refused_in_a_row: 0,
-        replicas: None,
+
         copies: false,
         has_deadlines,
         blocked_for: Duration::ZERO,
@@ -127,8 +126,7 @@ struct Bulk<'t> {
     /// The error of a key that the target refused. The other keys are moved.
     refusal: Option<ServerError>,
     refused_in_a_row: usize,
-    /// They have to confirm the current keys.
-    replicas: Option<Rc<Replicas>>,
+
     /// MIGRATE leaves the current keys on the source.
     copies: bool,
     /// The source can report deadlines.
@@ -240,26 +238,17 @@ impl Bulk<'_> {
     }
 
     fn choose_confirmers(&mut self) {
-        self.replicas = self.transfer.observer.replicas();
-        self.copies = self.replicas.is_some() || self.transfer.is_durable();
+        self.copies = self.transfer.observer.replicas(Side::Target).are_named();
     }
 
     /// Deletes keys at the source: the target's copies are newer or equal. False if the transfer must stop while it
     /// waits for a replica of the target.
     async fn release(&mut self, batch: &[Sized]) -> Result<bool, ServerError> {
-        let transfer = self.transfer;
-        let is_expected = || transfer.observer.replicas().is_some();
-        if let Some(replicas) = self.replicas.clone()
-            && !replicas.have_all(&mut self.target, transfer, is_expected).await?
-        {
-            return Ok(false);
-        }
-        if let Some(confirmation) = transfer.observer.confirmation(&transfer.request.target) {
-            confirmation.await.map_err(ServerError::Unconfirmed)?;
-        }
-        let mut request: Vec<&[u8]> = vec![b"UNLINK"];
-        request.extend(batch.iter().map(|(key, _)| key.as_slice()));
-        self.source.expect(&request).await?;
+        let confirmed = self.transfer.await_replicas(&mut self.target, Side::Target).await?;
+        let Some(replicated) = confirmed else { return Ok(false) };
+        replicated
+            .delete(&mut self.source, &Vec::from_iter(batch.iter().map(|(key, _)| key.clone())))
+            .await?;
         Ok(true)
     }
 

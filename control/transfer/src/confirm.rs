@@ -1,4 +1,4 @@
-//! Waits until a replica has all changes of its primary: the keys that a target has received, or a source has deleted.
+//! Whether the replicas of a primary have its changes: the keys that a target has received, or a source has deleted.
 //!
 //! Without this, keys that the target has received in its last moment would be lost with it, however old they are:
 //! the source has deleted them already. And the replica of a source would take over with keys of slots that have left.
@@ -8,8 +8,12 @@
 //!
 //! A transfer does not continue without a candidate that is missing, because it may return and take over at any time. It waits,
 //! without a lock, until the driver stops it or removes the candidate, and reports why.
+//!
+//! Invariants: O-3 keys that have moved are only deleted with a [`Replicated`], which only [`AwaitedReplicas::confirm`] creates.
 
 use std::cell::{Cell, RefCell};
+use std::pin::Pin;
+use std::rc::Rc;
 use std::time::Duration;
 
 use net::client::{check_replica, info_field};
@@ -21,10 +25,11 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::error::TransferError;
 use crate::key_transfer::KeyTransfer;
 use crate::prepare::Method;
+use crate::request::TransferContext;
 use crate::server::{ServerConn, ServerError};
 
 /// How long one `WAIT` may last, in milliseconds. Then the transfer checks whether it must stop.
-const WAIT_MS: &[u8] = b"500";
+const WAIT_MS: &[u8] = b"200";
 
 /// The time limit for the answer of a replica.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,6 +39,38 @@ const REPORTED_AFTER: Duration = Duration::from_secs(1);
 
 /// The longest pause between two comparisons.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// Ends when all in-sync replicas of a primary have what it has now, or with the reason why they do not.
+pub type Confirmation<'d> = Pin<Box<dyn Future<Output = Result<(), String>> + 'd>>;
+
+/// The proof that a failover keeps the changes of a primary so far.
+pub struct Replicated(());
+
+/// Why there is no such proof yet.
+pub(crate) struct Unconfirmed {
+    pub(crate) reason: String,
+    state: State,
+}
+
+/// The replicas of a primary that its driver knows. If it names none, one connected replica has to confirm, if there is any.
+#[derive(Default)]
+pub struct AwaitedReplicas<'d> {
+    /// One of these needs the changes.
+    pub candidates: Option<Rc<Replicas>>,
+    /// With durable writes, the whole in-sync set needs them. It does nothing until it is awaited.
+    pub in_sync: Option<Confirmation<'d>>,
+    /// Proxies read from these. `None`: they may read from all.
+    pub readers: Option<Vec<BackendAddr>>,
+}
+
+/// Which server of a move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    /// It deletes keys.
+    Source,
+    /// It receives them.
+    Target,
+}
 
 /// The replicas of a group. The driver keeps this for all transfers from and to the group.
 #[derive(Default)]
@@ -55,65 +92,92 @@ enum State {
     Complete,
 }
 
+impl AwaitedReplicas<'_> {
+    pub(crate) fn are_named(&self) -> bool {
+        self.candidates.is_some() || self.in_sync.is_some()
+    }
+
+    /// Asks once whether they have all that the primary had at its INFO `goal`.
+    pub(crate) async fn confirm(
+        self,
+        primary: &mut ServerConn,
+        goal: &str,
+        context: &TransferContext,
+    ) -> Result<Result<Replicated, Unconfirmed>, ServerError> {
+        let state = match &self.candidates {
+            Some(candidates) => candidates.best_state(context, goal).await,
+            None if self.in_sync.is_none()
+                && listed_replicas(goal).any(|replica| replica.is_online) =>
+            {
+                let count = primary.expect(&[b"WAIT", b"1", WAIT_MS]).await?.as_integer();
+                if count == Some(0) { State::Behind } else { State::Complete }
+            }
+            None => State::Excluded,
+        };
+        if matches!(state, State::Missing | State::Behind) {
+            return Ok(Err(Unconfirmed { reason: reason(primary.addr(), state), state }));
+        }
+        let Some(in_sync) = self.in_sync else { return Ok(Ok(Replicated(()))) };
+        Ok(in_sync.await.map(|()| Replicated(())).map_err(|reason| Unconfirmed { reason, state }))
+    }
+}
+
+/// Asks until the replicas have all that a primary has now, or `keeps_waiting` refuses a time with its reason.
+pub(crate) async fn await_replicas<'d>(
+    primary: &mut ServerConn,
+    context: &TransferContext,
+    awaited: impl Fn() -> AwaitedReplicas<'d>,
+    mut keeps_waiting: impl FnMut(Duration, &str) -> bool,
+) -> Result<Result<Replicated, Unconfirmed>, ServerError> {
+    let begun = Instant::now();
+    let mut goal = primary.info("replication").await?;
+    let were_named = awaited().are_named();
+    if info_field(&goal, "connected_slaves") != Some("0") {
+        // WAIT is about the last command of its connection that was replicated. PUBLISH is, and changes nothing.
+        primary.expect(&[b"PUBLISH", b"keyway:moved", b""]).await?;
+        primary.expect(&[b"WAIT", b"1", WAIT_MS]).await?;
+    }
+    loop {
+        let mut now = awaited();
+        // An operator may have removed the last candidate, which stays connected.
+        now.candidates = now.candidates.or_else(|| were_named.then(Rc::default));
+        let unconfirmed = match now.confirm(primary, &goal, context).await? {
+            Err(unconfirmed) if keeps_waiting(begun.elapsed(), &unconfirmed.reason) => unconfirmed,
+            result => return Ok(result),
+        };
+        sleep(begun.elapsed().min(PAUSE_MAX)).await;
+        if unconfirmed.state == State::Missing {
+            // A primary begins a new history for its first replica.
+            goal = primary.info("replication").await?;
+        }
+    }
+}
+
+impl Replicated {
+    /// For a defect that the simulation must find.
+    #[cfg(feature = "sim")]
+    pub(crate) fn forged() -> Self {
+        Self(())
+    }
+
+    /// Deletes keys that the confirmed primary has, on their old server.
+    pub(crate) async fn delete(
+        self,
+        source: &mut ServerConn,
+        keys: &[Vec<u8>],
+    ) -> Result<(), ServerError> {
+        source.delete(keys).await
+    }
+}
+
 impl Replicas {
     /// Sets the replicas that may take over.
     pub fn set_candidates(&self, candidates: Vec<BackendAddr>) {
         self.candidates.replace(candidates);
     }
 
-    /// Returns when a candidate has all changes of the primary, or none is expected. False if the transfer must stop before.
-    pub(crate) async fn have_all(
-        &self,
-        primary: &mut ServerConn,
-        transfer: &KeyTransfer,
-        is_expected: impl Fn() -> bool,
-    ) -> Result<bool, ServerError> {
-        let (begun, mut info) = (Instant::now(), primary.info("replication").await?);
-        if info_field(&info, "connected_slaves") != Some("0") {
-            // WAIT is about the last command of its connection that was replicated. PUBLISH is, and changes nothing.
-            primary.expect(&[b"PUBLISH", b"keyway:moved", b""]).await?;
-            primary.expect(&[b"WAIT", b"1", WAIT_MS]).await?;
-        }
-        let mut is_reported = false;
-        let is_confirmed = loop {
-            let state = self.best_state(transfer, &info).await;
-            if matches!(state, State::Complete | State::Excluded) || !is_expected() {
-                break true;
-            }
-            if transfer.must_stop() {
-                break false;
-            }
-            if begun.elapsed() >= REPORTED_AFTER {
-                if !std::mem::replace(&mut is_reported, true) {
-                    warn!(transfer.context.log, "a migration waits for a replica"; "primary" => %primary.addr());
-                }
-                transfer.observer.waits(Some(reason(primary.addr(), state)));
-            }
-            sleep(begun.elapsed().min(PAUSE_MAX)).await;
-            if state == State::Missing {
-                // A primary begins a new history for its first replica.
-                info = primary.info("replication").await?;
-            }
-        };
-        if is_reported {
-            transfer.observer.waits(None);
-        }
-        Ok(is_confirmed)
-    }
-
-    /// Why a candidate that takes over might lack changes of a primary with this INFO.
-    pub(crate) async fn missing(
-        &self,
-        addr: &BackendAddr,
-        info: &str,
-        transfer: &KeyTransfer,
-    ) -> Option<String> {
-        let state = self.best_state(transfer, info).await;
-        matches!(state, State::Missing | State::Behind).then(|| reason(addr, state))
-    }
-
     /// Compares the candidates with the INFO of their primary.
-    async fn best_state(&self, transfer: &KeyTransfer, primary: &str) -> State {
+    async fn best_state(&self, context: &TransferContext, primary: &str) -> State {
         let (mut last, mut candidates) = (self.last.take(), self.candidates.borrow().clone());
         candidates.sort_by_key(|addr| last.as_ref().is_none_or(|last| last.addr() != addr));
         let mut best = State::Excluded;
@@ -121,7 +185,7 @@ impl Replicas {
             let asked = timeout(REPLICA_TIMEOUT, async {
                 let mut conn = match last.take().filter(|last| *last.addr() == addr) {
                     Some(conn) => conn,
-                    None => transfer.connect(&addr).await.ok()?,
+                    None => context.connect_unfenced(&addr).await.ok()?,
                 };
                 Some((state_of(&conn.info("replication").await.ok()?, primary), conn))
             });
@@ -149,7 +213,8 @@ impl ReadReplicas {
     pub(crate) async fn awaited(
         &mut self,
         primary: &mut ServerConn,
-        transfer: &KeyTransfer,
+        named: Option<Vec<BackendAddr>>,
+        context: &TransferContext,
     ) -> Result<Option<String>, ServerError> {
         let info = primary.info("replication").await?;
         if self.goal.is_empty()
@@ -157,12 +222,12 @@ impl ReadReplicas {
         {
             self.goal.clone_from(&info);
         }
-        let named = transfer.observer.read_replicas();
+
         let listed =
             listed_replicas(&info).filter_map(|replica| replica.addr.parse::<BackendAddr>().ok());
         let listed = listed.map(|addr| addr.with_tls(primary.addr().is_tls()));
         for addr in named.clone().unwrap_or_else(|| listed.collect()) {
-            let asked = async { transfer.connect(&addr).await?.info("replication").await };
+            let asked = async { context.connect_unfenced(&addr).await?.info("replication").await };
             let state = match timeout(REPLICA_TIMEOUT, asked).await {
                 Ok(Ok(own)) if check_replica(&own).is_ok() => progress_of(&own, &self.goal),
                 // Proxies do not read from it before its next synchronization.
@@ -182,7 +247,7 @@ impl ReadReplicas {
 
 impl KeyTransfer {
     pub(crate) fn is_durable(&self) -> bool {
-        self.observer.confirmation(&self.request.target).is_some()
+        self.observer.replicas(Side::Target).in_sync.is_some()
     }
 
     /// Refuses a method that deletes keys before the in-sync replicas of the target have them.
@@ -196,16 +261,42 @@ impl KeyTransfer {
         Ok(())
     }
 
-    /// Waits until one of [`source_replicas`](crate::TransferObserver::source_replicas) has deleted the keys that have moved.
-    /// False if the transfer must stop before.
+    /// Waits until the replicas of the source that the driver names have deleted the keys that have moved. False if the transfer
+    /// must stop before.
     ///
     /// # Errors
     /// The source does not answer or refuses a request.
     pub async fn confirm_deletions(&self) -> Result<bool, TransferError> {
-        let Some(replicas) = self.observer.source_replicas() else { return Ok(true) };
-        let is_expected = || self.observer.source_replicas().is_some();
+        if !self.observer.replicas(Side::Source).are_named() {
+            return Ok(true);
+        }
         let mut source = self.connect(&self.request.source).await?;
-        Ok(replicas.have_all(&mut source, self, is_expected).await?)
+        Ok(self.await_replicas(&mut source, Side::Source).await?.is_some())
+    }
+
+    /// Waits for the replicas of one of its servers, and reports a long wait. `None`: the transfer must stop before.
+    pub(crate) async fn await_replicas(
+        &self,
+        primary: &mut ServerConn,
+        side: Side,
+    ) -> Result<Option<Replicated>, ServerError> {
+        let mut is_reported = false;
+        let keeps_waiting = |time, reason: &str| {
+            if time >= REPORTED_AFTER {
+                if !std::mem::replace(&mut is_reported, true) {
+                    warn!(self.context.log, "a migration waits for a replica"; "reason" => reason);
+                }
+                self.observer.waits(Some(reason.to_owned()));
+            }
+            !self.must_stop()
+        };
+        let confirmed =
+            await_replicas(primary, &self.context, || self.observer.replicas(side), keeps_waiting)
+                .await?;
+        if is_reported {
+            self.observer.waits(None);
+        }
+        Ok(confirmed.ok())
     }
 }
 

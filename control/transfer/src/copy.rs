@@ -65,6 +65,7 @@ use resp::value::Value;
 use slog::info;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::confirm::Replicated;
 use crate::error::{TransferError, failed};
 use crate::key_transfer::KeyTransfer;
 use crate::server::{ServerConn, ServerError};
@@ -154,7 +155,7 @@ impl SlotCopy {
         })
     }
 
-    /// The mark of each target, for the deletion on the source. It is complete when [`Self::settle`] has returned true.
+    /// The mark of each target, for the deletion on the source. It is complete when [`Self::settle`] has succeeded.
     pub fn switch_marks(&self) -> impl Iterator<Item = &SwitchMark> {
         self.follower.replay.targets.iter().map(|target| &target.switch)
     }
@@ -226,7 +227,7 @@ impl SlotCopy {
         }
     }
 
-    /// Completes the copy while all proxies have locked the slots. True: the slots may switch.
+    /// Completes the copy while all proxies have locked the slots. With a proof for each target, the slots may switch.
     ///
     /// In every other case it has awaited `unlock`, after [`HOLD_MAX`] at the latest.
     ///
@@ -235,11 +236,14 @@ impl SlotCopy {
     pub async fn settle(
         &mut self,
         unlock: impl Future<Output = ()>,
-    ) -> Result<bool, TransferError> {
+    ) -> Result<Option<Vec<Replicated>>, TransferError> {
         self.hold(unlock).await.map_err(|error| self.follower.source.transfer.count_failure(error))
     }
 
-    async fn hold(&mut self, unlock: impl Future<Output = ()>) -> Result<bool, TransferError> {
+    async fn hold(
+        &mut self,
+        unlock: impl Future<Output = ()>,
+    ) -> Result<Option<Vec<Replicated>>, TransferError> {
         self.follower.phase = CopyPhase::Holding;
         self.follower.report();
         let ticks = Rc::clone(&self.follower.feed.ticks);
@@ -247,8 +251,8 @@ impl SlotCopy {
         let is_silent = {
             let mut completed = pin!(self.complete());
             let in_time = timeout(HOLD_MAX, &mut completed).await;
-            if matches!(in_time, Ok(Ok(true))) {
-                return Ok(true);
+            if let Ok(Ok(Some(proofs))) = in_time {
+                return Ok(Some(proofs));
             }
             let is_silent = ticks.last_marker.get() == marker;
             unlock.await;
@@ -261,7 +265,7 @@ impl SlotCopy {
         };
         self.failed_holds += 1;
         self.silent_holds = if is_silent { self.silent_holds + 1 } else { 0 };
-        self.check_replica().map(|()| false)
+        self.check_replica().map(|()| None)
     }
 
     /// A replica that follows the source through a proxy receives nothing while that proxy has locked slots.
@@ -276,17 +280,17 @@ impl SlotCopy {
     }
 
     /// INVARIANT M-2.
-    async fn complete(&mut self) -> Result<bool, TransferError> {
+    async fn complete(&mut self) -> Result<Option<Vec<Replicated>>, TransferError> {
         #[cfg(feature = "sim")]
         if crate::sim::has_defect(crate::sim::CopyDefect::SwitchWithoutMarker) {
-            return Ok(true);
+            return Ok(Some(self.switch_marks().map(|_| Replicated::forged()).collect()));
         }
         let deadline = Instant::now() + HOLD_MAX;
         self.follower.advance().await?;
         self.follower.compare_recent_keys().await?;
         while self.follower.replay.has_suspects() {
             if Instant::now() >= deadline {
-                return Ok(false);
+                return Ok(None);
             }
             self.follower.repair().await?;
         }
@@ -297,15 +301,16 @@ impl SlotCopy {
             target.switch.complete(&info);
         }
         self.follower.source.check().await?;
-        while self.follower.replay.unconfirmed().await?.is_some() {
-            if Instant::now() >= deadline {
-                return Ok(false);
+        let proofs = loop {
+            match self.follower.replay.confirm().await? {
+                Ok(proofs) => break proofs,
+                Err(_) if Instant::now() >= deadline => return Ok(None),
+                Err(_) => sleep(Duration::from_millis(1)).await,
             }
-            sleep(Duration::from_millis(1)).await;
-        }
+        };
         let transfer = &self.follower.source.transfer;
         info!(transfer.context.log, "a copy is complete"; "source" => %transfer.request.source);
-        Ok(true)
+        Ok(Some(proofs))
     }
 
     fn waits(&self, reason: Option<&str>) {

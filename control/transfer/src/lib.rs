@@ -26,7 +26,7 @@
 //! | `bulk.rs`            | moves keys with SCAN and MIGRATE; `batch_size.rs`, `rate_limiter.rs` |
 //! | `blocking.rs`        | keys that block both servers for long                                |
 //! | `census.rs`          | counts the keys of each slot on a server                             |
-//! | `confirm.rs`         | waits for a replica of the target or of the source                   |
+//! | `confirm.rs`         | whether the replicas of a target or a source have its changes        |
 //! | `source_user.rs`     | lets the target refuse late keys of a replaced source                |
 //! | `codis.rs`           | moves keys between Codis servers                                     |
 //! | `compare.rs`         | compares keys on both servers                                        |
@@ -83,7 +83,7 @@ pub use checks::{
     reason_to_turn, rollback_refusal,
 };
 pub use compare::details::registers as hyperloglog_registers;
-pub use confirm::Replicas;
+pub use confirm::{AwaitedReplicas, Confirmation, Replicas, Replicated, Side};
 pub use copy::SlotCopy;
 pub use copy::leftovers::Leftovers;
 pub use copy::leftovers::owner::{RunIds, SwitchMark};
@@ -94,7 +94,7 @@ pub use import::{
 pub use key_transfer::{KeyTransfer, fence};
 pub use look::count_keys;
 pub use memory::{Obstacle, ObstacleKind, TransferNotes};
-pub use observer::{ComparedKey, Confirmation, TransferObserver};
+pub use observer::{ComparedKey, TransferObserver};
 pub use other_clients::OtherClients;
 pub use placement::{ProxyReports, RuleChange, SlotPrimaries, advise, usage_of};
 pub use prepare::{Method, check_servers};

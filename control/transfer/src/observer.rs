@@ -1,15 +1,9 @@
 //! The interface between a transfer and its driver.
 
-use std::pin::Pin;
-use std::rc::Rc;
-
 use admin_api::moves::CopyReport;
 use routing::{BackendAddr, SlotId};
 
-use crate::confirm::Replicas;
-
-/// Ends when all in-sync replicas of a primary have what it has now, or with the reason why they do not.
-pub type Confirmation<'d> = Pin<Box<dyn Future<Output = Result<(), String>> + 'd>>;
+use crate::confirm::{AwaitedReplicas, Side};
 
 /// What the driver decides and learns while keys move. It is called on the driver's thread.
 pub trait TransferObserver {
@@ -23,26 +17,11 @@ pub trait TransferObserver {
     /// times, at last with `was_moved` unless it is larger than `max_key_bytes`.
     fn found_big_key(&self, slot: SlotId, database: u32, key: &str, bytes: u64, was_moved: bool);
 
-    /// The replicas of the target, if the source deletes a key only when one of them has it. So a replica that takes over
-    /// from the target has all keys that this transfer has moved. Codis servers do not support this.
-    fn replicas(&self) -> Option<Rc<Replicas>> {
-        None
-    }
-
-    /// The confirmation for a primary, if writes are durable. It does nothing until it is awaited.
-    fn confirmation(&self, primary: &BackendAddr) -> Option<Confirmation<'_>> {
-        let _ = primary;
-        None
-    }
-
-    /// The replicas of the target from which proxies read. `None`: the driver does not know them.
-    fn read_replicas(&self) -> Option<Vec<BackendAddr>> {
-        None
-    }
-
-    /// The replicas of the source, if one of them may take over by itself.
-    fn source_replicas(&self) -> Option<Rc<Replicas>> {
-        None
+    /// The replicas of the target that need a key before the source deletes it, or those of the source that have to delete it,
+    /// too. Codis servers do not wait for them.
+    fn replicas(&self, side: Side) -> AwaitedReplicas<'_> {
+        let _ = side;
+        AwaitedReplicas::default()
     }
 
     /// The transfer makes no progress for this reason; `None`: it continues.

@@ -29,7 +29,7 @@ use routing::{BackendAddr, SlotId};
 use slog::{info, warn};
 use tokio::task::JoinSet;
 
-use crate::observer::Confirmation;
+use crate::confirm::{AwaitedReplicas, Side};
 use crate::other_clients::OtherClients;
 use crate::request::TransferContext;
 use crate::server::ServerError;
@@ -96,8 +96,8 @@ pub struct RuleChange<'c> {
     pub context: &'c TransferContext,
     /// Fails if the driver is not responsible any more, or the servers have changed.
     pub check_driver: &'c dyn Fn() -> Result<(), String>,
-    /// The confirmation for a primary, if writes are durable.
-    pub confirmation: &'c dyn Fn(&BackendAddr) -> Option<Confirmation<'c>>,
+    /// The replicas of a primary that loses or gets keys.
+    pub replicas: &'c dyn Fn(&BackendAddr, Side) -> AwaitedReplicas<'c>,
 }
 
 impl RuleChange<'_> {
@@ -121,7 +121,9 @@ impl RuleChange<'_> {
         let checked = async {
             let found = self.search(Goal::New, Some(PLAN_TIME)).await?;
             check_versions(&found, proxies)?;
-            Ok((KeyMover::connect(self, &found).await?.check(&found).await?, found))
+            let mut mover = KeyMover::connect(self, &found).await?;
+            let bytes = mover.check(&found).await?;
+            mover.check_sources().await.map(|()| (bytes, found))
         };
         let (bytes, found) = checked.await.map_err(|error: ServerError| error.with_advice())?;
         (plan.keys, plan.is_estimate) = (found.expected_keys, found.is_partial);

@@ -60,9 +60,6 @@ pub(crate) enum ServerError {
     /// The servers do not meet a condition. The text says what to do.
     #[error("{0}")]
     Unfit(String),
-    /// The in-sync replicas of a server have not confirmed its keys.
-    #[error("{0}")]
-    Unconfirmed(String),
 }
 
 /// Where the password of a server belongs.
@@ -83,7 +80,7 @@ impl ServerError {
     /// The error, and what to do about it.
     pub(crate) fn with_advice(&self) -> String {
         let advice = match self {
-            Self::Unfit(text) | Self::Unconfirmed(text) => return text.clone(),
+            Self::Unfit(text) => return text.clone(),
             Self::Replaced(_) => return self.to_string(),
             Self::Unlinked { .. } => "the log of this server may have the cause",
             Self::Unreachable { .. } => "start this server, or check its address and the network",

@@ -16,8 +16,8 @@ use slog::{Discard, Logger, o};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use transfer::{
-    ComparedKey, KeyTransfer, Leftovers, Prepared, Remaining, Replicas, TransferContext,
-    TransferObserver, TransferRequest, Transferred,
+    AwaitedReplicas, ComparedKey, KeyTransfer, Leftovers, Prepared, Remaining, Replicas, Side,
+    TransferContext, TransferObserver, TransferRequest, Transferred,
 };
 
 /// Records everything, and stops a transfer after some keys.
@@ -35,8 +35,9 @@ impl TransferObserver for Recorder {
         self.keys_max.get().is_some_and(|max| self.keys.get() >= max)
     }
 
-    fn replicas(&self) -> Option<Rc<Replicas>> {
-        self.replicas.borrow().clone()
+    fn replicas(&self, side: Side) -> AwaitedReplicas<'_> {
+        let candidates = self.replicas.borrow().clone().filter(|_| side == Side::Target);
+        AwaitedReplicas { candidates, ..AwaitedReplicas::default() }
     }
 
     fn moved(&self, keys: u64, _: u64) {

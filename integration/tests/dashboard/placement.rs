@@ -250,3 +250,30 @@ fn new_rules_do_not_wait_for_a_primary_that_hangs() {
     });
     assert_eq!(proxy.client().text(&["GET", "job:1"]), "$1\r\n1\r\n");
 }
+
+#[test]
+fn no_key_moves_to_a_group_whose_replica_is_disconnected() {
+    let scene = Scene::start(2, 2, 1);
+    let mut replicas = Vec::from_iter(
+        scene.servers.iter().map(|primary| RedisServer::options().replica_of(primary).start()),
+    );
+    for (group, replica) in (1..).zip(&replicas) {
+        scene
+            .dashboard
+            .expect(&json!({"order": "add_server", "group": group, "addr": replica.addr()}));
+    }
+    crate::serve::count(&mut scene.proxies[0].client(), 1);
+    let before = Vec::from_iter(scene.servers.iter().map(keys));
+    replicas.iter_mut().for_each(RedisServer::kill);
+    let order = json!({"order": "change_placement", "add": ["key:*"]});
+    let refusal = scene.dashboard.order(&order).unwrap_err();
+    assert!(refusal.contains("start one, or remove those that are down"), "{refusal}");
+    assert_eq!(Vec::from_iter(scene.servers.iter().map(keys)), before);
+    for (group, replica) in (1..).zip(&replicas) {
+        scene
+            .dashboard
+            .expect(&json!({"order": "remove_server", "group": group, "addr": replica.addr()}));
+    }
+    scene.dashboard.expect(&order);
+    crate::serve::count(&mut scene.proxies[0].client(), 2);
+}

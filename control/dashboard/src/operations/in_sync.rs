@@ -20,28 +20,22 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::codis3::Group;
-use routing::BackendAddr;
-use routing::durability::{DurabilityMode, RunIds};
-use tokio::time::{Instant, sleep, timeout};
-use transfer::Confirmation;
+use routing::durability::DurabilityMode;
+use tokio::time::{Instant, sleep};
 
 use self::membership::{GroupView, Marks};
 use self::witnesses::Witnesses;
 use crate::clients::observer::Observer;
 use crate::clients::observers::silent_to_most;
+use crate::control::replicas::have_all;
 use crate::control::{Control, histories};
-use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::operations::failover::Failover;
 use crate::problem::Problem;
 use crate::product::durability::InSyncSet;
-use crate::product::{Comparison, Mandate, PrimaryState, ProductChange, ServerState, is_promoting};
+use crate::product::{Comparison, Mandate, PrimaryState, ProductChange, is_promoting};
 
 const PERIOD: Duration = Duration::from_millis(200);
-
-/// The pause between two questions for the offset of a replica, and the time that it gets before the set is read again.
-const OFFSET_PAUSE: Duration = Duration::from_millis(10);
-const OFFSET_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn is_off(control: &Control) -> bool {
     control.read(|product| product.durability().mode.is_off())
@@ -201,97 +195,6 @@ pub(crate) async fn deliver(control: Rc<Control>) {
             sleep(PERIOD).await;
         }
     }
-}
-
-/// Whether these processes soon have all that a primary has now.
-async fn have_all(
-    control: &Control,
-    group: u16,
-    primary: &str,
-    run_id: Option<&String>,
-    servers: &RunIds,
-) -> bool {
-    let compared = async {
-        let goal = control
-            .servers
-            .state(primary)
-            .await
-            .ok()
-            .filter(|it| run_id.is_none_or(|id| *id == it.run_id))?;
-        for (addr, id) in servers.iter().filter(|(addr, _)| *addr != primary) {
-            let follows = |it: &ServerState| it.run_id == *id && it.replicates(primary, &goal);
-            while control.servers.state(addr).await.ok().filter(follows)?.offset < goal.offset {
-                sleep(OFFSET_PAUSE).await;
-            }
-        }
-        Some(())
-    };
-    // ORDER: the comparison uses the answers that had the offset (INVARIANT I-5).
-    timeout(OFFSET_TIMEOUT, compared).await == Ok(Some(()))
-        && histories::compare_group(control, group, &Mandate::default())
-            .is_some_and(|compared| !servers.keys().any(|addr| compared.lineage.has_refused(addr)))
-}
-
-/// Waits until the whole sets of these groups have what their primaries have now. A replica that stalls leaves meanwhile.
-pub(crate) async fn confirm(
-    control: &Control,
-    groups: impl Iterator<Item = u16>,
-) -> Result<(), DashboardError> {
-    let deadline = Instant::now() + control.settings.failover.after + 3 * OFFSET_TIMEOUT;
-    for id in groups {
-        while let Some(group) = control.read(|product| product.awaited(id)) {
-            let is_enough =
-                group.is_protected || control.read(|it| it.durability().mode) == DurabilityMode::On;
-            if is_enough
-                && have_all(
-                    control,
-                    id,
-                    &group.primary,
-                    group.awaited.get(&group.primary),
-                    &group.awaited,
-                )
-                .await
-            {
-                break;
-            }
-            if Instant::now() >= deadline {
-                return Err(DashboardError::Server(format!(
-                    "no in-sync replica of group {id} confirms the copied keys"
-                )));
-            }
-            sleep(PERIOD).await;
-        }
-    }
-    Ok(())
-}
-
-/// The same for keys that were sent to a server. It fails if that server is replaced, because its successor may lack them.
-pub(crate) fn confirmation<'c>(
-    control: &'c Control,
-    primary: &BackendAddr,
-) -> Option<Confirmation<'c>> {
-    if control.read(|product| product.durability().mode.is_off()) {
-        return None;
-    }
-    let primary = primary.clone();
-    Some(Box::pin(async move {
-        let group = || {
-            control.read(|product| {
-                let is_its = |id: &u16| {
-                    product.primary(*id).and_then(|it| it.parse().ok()).as_ref() == Some(&primary)
-                };
-                product
-                    .groups()
-                    .map(|group| group.id)
-                    .find(is_its)
-                    .ok_or_else(|| format!("{primary} is no longer a primary"))
-            })
-        };
-        confirm(control, std::iter::once(group()?)).await.map_err(|error| error.to_string())?;
-        group()?;
-        // Another leader may have added members.
-        control.may_act().then_some(()).ok_or_else(|| "this dashboard no longer leads".to_owned())
-    }))
 }
 
 /// The groups with slots whose writes are not protected, or that wait for a member.

@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use admin_api::readiness::ReadinessReport;
 use coordinator::codis3::Proxy;
+use routing::BackendAddr;
 use routing::placement::{RuleEdit, RuleSet, suggest};
 use slog::warn;
 use tokio::task::JoinSet;
-use transfer::{ProxyReports, RuleChange, SlotPrimaries, usage_of};
+use transfer::{AwaitedReplicas, ProxyReports, RuleChange, Side, SlotPrimaries, usage_of};
 
 use crate::control::guard::{self, Consent};
 use crate::control::{Control, all_slots};
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
-use crate::operations::in_sync;
 use crate::order::OrderResult;
 use crate::product::{Operation, Product, ProductChange, Refusal};
 
@@ -71,7 +71,7 @@ async fn resume(control: &Control) -> Result<(), String> {
             primaries: &primaries(&before),
             context: &checked.context(),
             check_driver,
-            confirmation: &|primary| in_sync::confirmation(control, primary),
+            replicas: &|primary, side| replicas(control, primary, side),
         };
         rules = Box::pin(change.resume()).await?;
         checked.confirm().await.map_err(|error| error.to_string())?;
@@ -111,7 +111,7 @@ pub(crate) async fn change(
         primaries: &primaries(&before),
         context: &checked.context(),
         check_driver,
-        confirmation: &|primary| in_sync::confirmation(control, primary),
+        replicas: &|primary, side| replicas(control, primary, side),
     };
     let proxies = if new == *old { Vec::new() } else { reports(control).await? };
     let plan = change.plan(&proxies).await.map_err(Refusal::new)?;
@@ -126,6 +126,12 @@ pub(crate) async fn change(
     };
     Box::pin(change.run(&plan, &proxies, step)).await.map_err(Refusal::new)?;
     Ok(OrderResult::Done)
+}
+
+fn replicas<'c>(control: &'c Control, primary: &BackendAddr, side: Side) -> AwaitedReplicas<'c> {
+    let group =
+        control.read(|product| product.group_of_server(primary.as_str()).map(|group| group.id));
+    control.awaited_replicas(group.unwrap_or_default(), side)
 }
 
 /// The groups between which keys may move. If a primary lacked the keys of its group, no search would find them, and they would

@@ -385,7 +385,7 @@ impl KeyLoad {
     pub async fn unconfirmed(&mut self) -> Result<Option<String>, TransferError> {
         for target in &mut self.writer.targets {
             target.check().await?;
-            if let Some(reason) = target.unconfirmed().await? {
+            if let Err(reason) = target.confirm().await? {
                 return Ok(Some(reason));
             }
         }

@@ -27,6 +27,7 @@ use super::spool::Spool;
 use super::target::CopyTarget;
 use super::tracking::ScanFeed;
 use super::{IDLE_PAUSE, KeyId, Route};
+use crate::confirm::Side;
 use crate::error::{TransferError, failed};
 
 /// How long offsets are awaited from a source that is not connected.
@@ -254,10 +255,14 @@ impl Follower {
 
     /// Why a replica of a target does not have the copy yet.
     pub(crate) async fn awaited_replica(&mut self) -> Result<Option<String>, TransferError> {
-        let mut reason = self.replay.unconfirmed().await?;
+        let mut reason = self.replay.confirm().await?.err();
         for target in &mut self.replay.targets {
             if reason.is_none() {
-                reason = target.readers.awaited(&mut target.conn, &target.transfer).await?;
+                let named = target.transfer.observer.replicas(Side::Target).readers;
+                reason = target
+                    .readers
+                    .awaited(&mut target.conn, named, &target.transfer.context)
+                    .await?;
             }
         }
         Ok(reason)

@@ -25,6 +25,7 @@ use super::expiry::{Expiring, ExpiringKeys, Suspects};
 use super::records::ValuePiece;
 use super::target::CopyTarget;
 use super::{KeyId, Route, check_reply};
+use crate::confirm::Replicated;
 use crate::error::{TransferError, key_text};
 use exactness::AwaitedChange;
 
@@ -311,14 +312,18 @@ impl Replay {
         Ok(())
     }
 
-    /// Why a replica of a target might lack writes of the copy.
-    pub(crate) async fn unconfirmed(&mut self) -> Result<Option<String>, TransferError> {
+    /// The proof for each target, or why one of its replicas might lack writes of the copy.
+    pub(crate) async fn confirm(
+        &mut self,
+    ) -> Result<Result<Vec<Replicated>, String>, TransferError> {
+        let mut proofs = Vec::new();
         for target in &mut self.targets {
-            if let Some(reason) = target.unconfirmed().await? {
-                return Ok(Some(reason));
+            match target.confirm().await? {
+                Ok(replicated) => proofs.push(replicated),
+                Err(reason) => return Ok(Err(reason)),
             }
         }
-        Ok(None)
+        Ok(Ok(proofs))
     }
 }
 

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use net::client::info_field;
 use net::migrate::ServerMemory;
-use net::probe::listed_replicas;
 use resp::value::Value;
 use tokio::time::Instant;
 
@@ -18,7 +17,7 @@ use super::check_reply;
 use super::growth::Growth;
 use super::leftovers::owner::SwitchMark;
 use super::source::ServerVersion;
-use crate::confirm::ReadReplicas;
+use crate::confirm::{ReadReplicas, Replicated, Side};
 use crate::error::{TransferError, failed, unfit};
 use crate::key_transfer::KeyTransfer;
 use crate::server::{Questions, ServerConn, ServerError};
@@ -26,9 +25,6 @@ use crate::{functions, memory};
 
 /// The period of the checks. It also keeps the connection from being idle.
 const CHECK_PERIOD: Duration = Duration::from_millis(500);
-
-/// How long the target may wait for a replica, in milliseconds.
-const WAIT_MS: &[u8] = b"200";
 
 /// The commands that remove keys without naming them.
 const FLUSHES: [&str; 3] = ["cmdstat_flushall", "cmdstat_flushdb", "cmdstat_swapdb"];
@@ -188,17 +184,12 @@ impl CopyTarget {
         Ok(info)
     }
 
-    /// Why a replica that takes over from it might lack writes of the copy (INVARIANT M-2).
-    pub(crate) async fn unconfirmed(&mut self) -> Result<Option<String>, ServerError> {
-        let info = self.conn.info("replication").await?;
-        if let Some(replicas) = self.transfer.observer.replicas() {
-            return Ok(replicas.missing(self.conn.addr(), &info, &self.transfer).await);
-        }
-        if !listed_replicas(&info).any(|replica| replica.is_online) {
-            return Ok(None);
-        }
-        let confirmed = self.conn.expect(&[b"WAIT", b"1", WAIT_MS]).await?.as_integer();
-        let text = || format!("it waits until a replica of {} has caught up", self.conn.addr());
-        Ok((confirmed == Some(0)).then(text))
+    /// Whether a replica that takes over from it has all writes of the copy (INVARIANT M-2). Otherwise, the reason.
+    pub(crate) async fn confirm(&mut self) -> Result<Result<Replicated, String>, ServerError> {
+        let KeyTransfer { observer, context, .. } = &self.transfer;
+        let goal = self.conn.info("replication").await?;
+        let confirmed =
+            observer.replicas(Side::Target).confirm(&mut self.conn, &goal, context).await?;
+        Ok(confirmed.map_err(|unconfirmed| unconfirmed.reason))
     }
 }

@@ -10,15 +10,17 @@
 //! Bounds: [`BATCH_KEYS_MAX`] keys and about [`BATCH_BYTES`] at a time; [`KEY_BYTES_MAX`] for a key.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use net::migrate::ServerMemory;
-use net::probe::listed_replicas;
 use resp::value::Value;
 use routing::BackendAddr;
+use tokio::time::{Instant, sleep};
 
 use super::RuleChange;
 use super::search::{Goal, Misplaced, Route};
 use crate::compare::fingerprints;
+use crate::confirm::{ReadReplicas, Replicated, Side, await_replicas};
 use crate::copy::source::{ServerVersion, server_time};
 use crate::copy::values::requests_for;
 use crate::error::key_text;
@@ -32,8 +34,9 @@ const BATCH_BYTES: usize = 2 << 20;
 /// DUMP of a larger key would block its server for seconds.
 const KEY_BYTES_MAX: u64 = 200 << 20;
 
-/// How long a server waits for its replicas, in milliseconds.
-const WAIT_MS: &[u8] = b"5000";
+/// How long a server waits for its replicas.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(5);
+const REPLICA_PAUSE: Duration = Duration::from_millis(10);
 
 /// The name of the connections that write. It is the same for all drivers, so that each ends those of an earlier one.
 const WRITER_NAME: &str = "keyway-placement";
@@ -47,8 +50,6 @@ pub(super) struct KeyMover<'m, 'c> {
 struct Server {
     conn: ServerConn,
     version: ServerVersion,
-    /// Its connected replicas. Each may take over, or serve reads.
-    replicas: usize,
 }
 
 /// A key that the target has under a staging name.
@@ -74,10 +75,8 @@ impl<'m, 'c> KeyMover<'m, 'c> {
         let mut servers = Vec::new();
         for addr in BTreeSet::from_iter(keys.routes.keys().flat_map(|(from, to, _)| [from, to])) {
             let mut conn = change.context.connect(addr, None).await?;
-            let replicas = listed_replicas(&conn.info("replication").await?)
-                .filter(|replica| replica.is_online)
-                .count();
-            servers.push(Server { version: ServerVersion::of(&mut conn).await?, conn, replicas });
+
+            servers.push(Server { version: ServerVersion::of(&mut conn).await?, conn });
         }
         Ok(Self { change, servers })
     }
@@ -140,10 +139,18 @@ impl<'m, 'c> KeyMover<'m, 'c> {
         for server in &mut self.servers {
             if let Some(bytes) = needed.get(server.conn.addr()) {
                 server.check_room(*bytes).await?;
+                server.await_replicas(self.change, Side::Target).await?;
             }
-            server.wait_for_replicas(self.change).await?;
         }
         Ok(needed.values().sum())
+    }
+
+    /// Checks that the replicas of all servers will delete their keys, too. A change that has begun does not wait for that.
+    pub(super) async fn check_sources(&mut self) -> Result<(), ServerError> {
+        for server in &mut self.servers {
+            server.await_replicas(self.change, Side::Source).await?;
+        }
+        Ok(())
     }
 
     /// Moves the keys that exist. On the way back, one that differs from a key of its target stays where it is.
@@ -179,14 +186,15 @@ impl<'m, 'c> KeyMover<'m, 'c> {
                     check_driver().map_err(ServerError::Unfit)?;
                     let copied = source.copy_to(target, batch, goal).await?;
                     if !copied.is_empty() {
-                        target.wait_for_replicas(change).await?;
+                        let replicated = target.await_replicas(change, Side::Target).await?;
                         check_driver().map_err(ServerError::Unfit)?;
-                        source.conn.delete(&copied).await?;
+                        replicated.delete(&mut source.conn, &copied).await?;
                     }
                 }
             }
             if goal == Goal::New {
-                source.wait_for_replicas(change).await?;
+                target.await_readers(change).await?;
+                source.await_replicas(change, Side::Source).await?;
             }
         }
         Ok(())
@@ -229,27 +237,40 @@ impl Server {
         }
     }
 
-    async fn wait_for_replicas(&mut self, change: &RuleChange<'_>) -> Result<(), ServerError> {
-        if let Some(confirmation) = (change.confirmation)(self.conn.addr()) {
-            confirmation.await.map_err(ServerError::Unconfirmed)?;
+    async fn await_replicas(
+        &mut self,
+        change: &RuleChange<'_>,
+        side: Side,
+    ) -> Result<Replicated, ServerError> {
+        let addr = self.conn.addr().clone();
+        let awaited = || (change.replicas)(&addr, side);
+        let confirmed = await_replicas(&mut self.conn, change.context, awaited, |time, _| {
+            time < REPLICA_TIMEOUT
+        });
+        confirmed.await?.map_err(|unconfirmed| self.unconfirmed(&unconfirmed.reason))
+    }
+
+    /// A replica that serves reads would deny that the keys exist.
+    async fn await_readers(&mut self, change: &RuleChange<'_>) -> Result<(), ServerError> {
+        let deadline = Instant::now() + REPLICA_TIMEOUT;
+        let mut readers = ReadReplicas::default();
+        let named = (change.replicas)(self.conn.addr(), Side::Target).readers;
+        while let Some(reason) =
+            readers.awaited(&mut self.conn, named.clone(), change.context).await?
+        {
+            if Instant::now() >= deadline {
+                return Err(self.unconfirmed(&reason));
+            }
+            sleep(REPLICA_PAUSE).await;
         }
-        if self.replicas == 0 {
-            return Ok(());
-        }
-        // WAIT is about the last command of its connection that was replicated. PUBLISH is, and changes nothing.
-        self.conn.expect(&[b"PUBLISH", b"keyway:moved", b""]).await?;
-        let count = self
-            .conn
-            .expect(&[b"WAIT", self.replicas.to_string().as_bytes(), WAIT_MS])
-            .await?
-            .as_integer();
-        match count.and_then(|count| usize::try_from(count).ok()) >= Some(self.replicas) {
-            true => Ok(()),
-            false => Err(ServerError::Unfit(format!(
-                "a replica of {} does not confirm its writes: repair or stop it",
-                self.conn.addr()
-            ))),
-        }
+        Ok(())
+    }
+
+    fn unconfirmed(&self, reason: &str) -> ServerError {
+        ServerError::Unfit(format!(
+            "a replica of {} does not confirm its writes: {reason}",
+            self.conn.addr()
+        ))
     }
 
     /// Returns the keys that this server may delete afterwards. It writes none that the target has, so keys can return to a server

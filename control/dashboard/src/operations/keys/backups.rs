@@ -19,7 +19,6 @@ use crate::clients::store::Document;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::now_ms;
-use crate::operations::in_sync;
 use crate::order::{KeysResult, OrderResult};
 use crate::product::{Activity, Operation, Refusal};
 
@@ -152,7 +151,12 @@ impl Backups {
                 }
                 Some(KeysResult::Loaded(_)) => {
                     let layout = self.layout(id)?;
-                    in_sync::confirm(control, layout.groups.iter().map(|group| group.id)).await?;
+                    for group in &layout.groups {
+                        control
+                            .confirm_set(group.id, transfer::Side::Target)
+                            .await
+                            .map_err(DashboardError::Server)?;
+                    }
                     check_layout(control, &layout)?;
                 }
                 None => {}

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use admin_api::moves::CopyPhase;
 use slog::{info, warn};
 use tokio::time::{Instant, sleep};
-use transfer::{KeyTransfer, SlotCopy, TransferError};
+use transfer::{KeyTransfer, Replicated, SlotCopy, TransferError};
 
 use super::checks::{check_fallback, estimate_keys, with_target};
 use super::running::Running;
@@ -17,9 +17,8 @@ use crate::clients::store::Document;
 use crate::control::Control;
 use crate::control::primaries::CheckedPrimaries;
 use crate::error::DashboardError;
-use crate::operations::in_sync;
 use crate::product::copies::{can_begin, leftovers_in, pending_batches, switched, with_copy};
-use crate::product::{Batch, Product, ProductChange};
+use crate::product::{Batch, Product};
 
 /// The slots of a copy that have the same target.
 struct CopyPart<'c> {
@@ -102,7 +101,7 @@ impl Migrations {
 
     async fn prepare_part(
         &self,
-        control: &Control,
+        control: &Rc<Control>,
         part: &CopyPart<'_>,
     ) -> Result<(), DashboardError> {
         let CopyPart { batch, running, transfer, .. } = part;
@@ -147,7 +146,7 @@ impl Migrations {
     }
 
     /// Deletes what a copy has left. If that fails, `leftovers.rs` repeats it.
-    async fn end_copy(&self, control: &Control, parts: &[CopyPart<'_>], has_switched: bool) {
+    async fn end_copy(&self, control: &Rc<Control>, parts: &[CopyPart<'_>], has_switched: bool) {
         let phase = if has_switched { CopyPhase::Cleaning } else { CopyPhase::Discarding };
         for CopyPart { batch, running, .. } in parts {
             running.is_final.set(has_switched);
@@ -189,15 +188,14 @@ async fn switch(
         part.primaries.confirm().await?;
     }
     // ORDER: the write checks the epoch. So every later leader finds the connections, and closes them.
-    if !store_step(migrations, control, (parts, &copy), with_copy).await? {
+    if !store_step(migrations, control, (parts, &copy), Step::Begin).await? {
         return Ok(false);
     }
     loop {
         let Some(()) = while_valid(control, parts, copy.catch_up()).await? else {
             return Ok(false);
         };
-        let confirm = || in_sync::confirm(control, parts.iter().map(|part| part.batch.target));
-        confirm().await?;
+
         let begun = Instant::now();
         if let Err(error) = control.hold(&slots).await {
             warn!(control.log, "copied slots cannot switch yet"; "error" => %error);
@@ -207,12 +205,11 @@ async fn switch(
         set_hold_error(None);
         let switched = match while_valid(control, parts, copy.settle(control.release(&slots))).await
         {
-            Ok(Some(false)) => continue,
-            Ok(Some(true)) if let Err(error) = confirm().await => Err(error),
-            Ok(Some(true)) => {
+            Ok(Some(None)) => continue,
+            Ok(Some(Some(proofs))) => {
                 #[cfg(feature = "sim")]
                 clean_up_early(parts).await;
-                store_step(migrations, control, (parts, &copy), switched).await
+                store_step(migrations, control, (parts, &copy), Step::Switch(proofs)).await
             }
             ended => ended.map(|_| false),
         };
@@ -225,17 +222,30 @@ async fn switch(
     }
 }
 
+enum Step {
+    Begin,
+    /// Only this makes the keys of the source leftovers, which are deleted (INVARIANT O-3).
+    Switch(Vec<Replicated>),
+}
+
 /// Stores a step of all parts, and the marks of the copy with it: the next leader needs them to delete the leftovers
 /// (INVARIANT M-7). False if the product has changed meanwhile.
 async fn store_step(
     migrations: &Migrations,
     control: &Control,
     (parts, copy): (&[CopyPart<'_>], &SlotCopy),
-    step: fn(&Product, &Batch) -> Vec<ProductChange>,
+    step: Step,
 ) -> Result<bool, DashboardError> {
     for (CopyPart { batch, .. }, mark) in parts.iter().zip(copy.switch_marks()) {
         migrations.note_switch(control, (batch.source, batch.target), mark);
     }
+    let step = match step {
+        Step::Begin => with_copy,
+        Step::Switch(proofs) => {
+            debug_assert_eq!(proofs.len(), parts.len(), "O-3");
+            switched
+        }
+    };
     let plan = |product: &Product| {
         let valid = parts.iter().filter(|_| is_valid(control, parts));
         Ok(valid.flat_map(|part| step(product, &part.batch)).collect())

@@ -9,10 +9,10 @@ use coordinator::codis3::ActionState;
 use routing::SlotId;
 use slog::warn;
 use tokio::time::sleep;
-use transfer::{KeyTransfer, Leftovers, Replicas, SwitchMark, TransferObserver};
+use transfer::{AwaitedReplicas, KeyTransfer, Leftovers, Side, SwitchMark, TransferObserver};
 
 use super::kept_keys::KeptKeys;
-use super::running::replicas_of;
+
 use super::{Migrations, RETRY_DELAY, of_server, slot_set};
 use crate::clients::store::Document;
 use crate::control::Control;
@@ -21,8 +21,11 @@ use crate::events::OWN_NAME;
 use crate::product::copies::{cleaned, groups_with_leftovers, leftovers_in};
 use crate::product::{Batch, slots_text};
 
-/// The replicas of a group whose leftovers are deleted. One that takes over must not have them any more.
-struct Cleaned(Option<Rc<Replicas>>);
+/// A group whose leftovers are deleted. A replica that takes over must not have them any more.
+struct Cleaned {
+    control: Rc<Control>,
+    group: u16,
+}
 
 impl TransferObserver for Cleaned {
     fn must_stop(&self) -> bool {
@@ -33,8 +36,8 @@ impl TransferObserver for Cleaned {
 
     fn found_big_key(&self, _: SlotId, _: u32, _: &str, _: u64, _: bool) {}
 
-    fn source_replicas(&self) -> Option<Rc<Replicas>> {
-        self.0.clone()
+    fn replicas(&self, side: Side) -> AwaitedReplicas<'_> {
+        self.control.awaited_replicas(self.group, side)
     }
 }
 
@@ -124,7 +127,7 @@ impl Migrations {
     /// Deletes the leftovers in a group that is busy for the caller; with `only`, those of the slots of one other group.
     pub(super) async fn delete_leftovers(
         &self,
-        control: &Control,
+        control: &Rc<Control>,
         group: u16,
         only: Option<u16>,
     ) -> Result<(), DashboardError> {
@@ -147,7 +150,7 @@ impl Migrations {
 
     async fn delete_slots(
         &self,
-        control: &Control,
+        control: &Rc<Control>,
         group: u16,
         owner: u16,
         slots: &[u16],
@@ -163,7 +166,7 @@ impl Migrations {
                 state: ActionState::Nothing,
                 slots: slots.to_vec(),
             };
-            let observer = Rc::new(Cleaned(replicas_of(control, group, false)));
+            let observer = Rc::new(Cleaned { control: Rc::clone(control), group });
             let transfer = primaries.transfer(&batch, MoveOptions::default(), observer);
             let transfer = transfer.ok_or_else(|| of_server("the slots are offline"))?;
             let mut leftovers = Leftovers::connect(transfer).await.map_err(of_server)?;

@@ -6,19 +6,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::moves::{CopyReport, MoveOptions};
-use config::FailoverMode;
 use coordinator::codis3::ActionState;
 use net::Backoff;
 use routing::{BackendAddr, SlotId};
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use transfer::{Obstacle, Replicas, TransferLimits, TransferNotes, TransferObserver};
+use transfer::{AwaitedReplicas, Obstacle, Side, TransferLimits, TransferNotes, TransferObserver};
 
 use crate::control::Control;
 use crate::control::guard::Consent;
 use crate::events::OWN_NAME;
-use crate::operations::in_sync;
-use crate::product::{Batch, followers, is_promoting};
+use crate::product::{Batch, is_promoting};
 
 /// A key of this size blocks its source for about 100 ms. The event log names so many of each batch.
 const LARGE_KEY_BYTES: u64 = 10 << 20;
@@ -216,21 +214,6 @@ impl Running {
     }
 }
 
-/// The replicas of a group, if one may take over by itself. `is_manual`: also if only an operator would promote one.
-pub(crate) fn replicas_of(control: &Control, group: u16, is_manual: bool) -> Option<Rc<Replicas>> {
-    if control.settings.failover.mode != FailoverMode::On && !is_manual {
-        return None;
-    }
-    let candidates: Vec<_> = control
-        .read(|product| followers(product, group).filter_map(|addr| addr.parse().ok()).collect());
-    if candidates.is_empty() {
-        return None;
-    }
-    let replicas = Rc::clone(control.replicas.borrow_mut().entry(group).or_default());
-    replicas.set_candidates(candidates);
-    Some(replicas)
-}
-
 impl TransferObserver for Running {
     fn must_stop(&self) -> bool {
         if self.is_copy() {
@@ -242,33 +225,9 @@ impl TransferObserver for Running {
             || self.waits_for_promotion()
     }
 
-    fn replicas(&self) -> Option<Rc<Replicas>> {
-        // The source deletes all keys of a copy at once (INVARIANT M-2).
-        replicas_of(&self.control, self.progress.borrow().target, self.is_copy())
-    }
-
-    fn confirmation(&self, primary: &BackendAddr) -> Option<transfer::Confirmation<'_>> {
-        in_sync::confirmation(&self.control, primary)
-    }
-
-    fn read_replicas(&self) -> Option<Vec<BackendAddr>> {
-        self.control.read(|product| {
-            let replicas = product.group(self.progress.borrow().target)?.servers.iter().skip(1);
-            Some(
-                replicas
-                    .filter(|one| one.replica_group)
-                    .filter_map(|one| one.addr.parse().ok())
-                    .collect(),
-            )
-        })
-    }
-
-    fn source_replicas(&self) -> Option<Rc<Replicas>> {
-        #[cfg(feature = "sim")]
-        if crate::sim::has_defect(crate::sim::Defect::UnconfirmedDeletions) {
-            return None;
-        }
-        replicas_of(&self.control, self.progress.borrow().source, false)
+    fn replicas(&self, side: Side) -> AwaitedReplicas<'_> {
+        let BatchProgress { source, target, .. } = *self.progress.borrow();
+        self.control.awaited_replicas(if side == Side::Source { source } else { target }, side)
     }
 
     fn waits(&self, reason: Option<String>) {

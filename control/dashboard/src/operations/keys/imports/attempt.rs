@@ -10,12 +10,12 @@ use std::time::Duration;
 use admin_api::keys::{ImportCheck, ImportFeed, ImportPhase, KeyComparison};
 use admin_api::moves::CopyReport;
 use net::Backoff;
+use routing::SlotId;
 use routing::durability::ClientAccess;
-use routing::{BackendAddr, SlotId};
 use slog::{info, warn};
 use tokio::time::{Instant, timeout};
 use transfer::{
-    Finish, ImportSource, ImportTargets, KeyImport, Origins, Replicas, TransferError,
+    AwaitedReplicas, Finish, ImportSource, ImportTargets, KeyImport, Origins, Side, TransferError,
     TransferObserver,
 };
 
@@ -23,9 +23,7 @@ use super::{ImportRecord, Imports, Task, close, set_access};
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
-use crate::operations::in_sync;
 use crate::operations::keys::{CheckedLayout, check_layout};
-use crate::operations::migrations::running::replicas_of;
 
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
@@ -71,16 +69,12 @@ impl TransferObserver for Progress {
 
     fn found_big_key(&self, _: SlotId, _: u32, _: &str, _: u64, _: bool) {}
 
-    fn replicas(&self) -> Option<Rc<Replicas>> {
-        replicas_of(&self.attempt.as_ref()?.1, self.group, true)
-    }
-
-    fn read_replicas(&self) -> Option<Vec<BackendAddr>> {
-        self.attempt.as_ref()?.1.read(|product| {
-            let readers =
-                product.group(self.group)?.servers.iter().skip(1).filter(|it| it.replica_group);
-            Some(readers.filter_map(|it| it.addr.parse().ok()).collect())
-        })
+    fn replicas(&self, side: Side) -> AwaitedReplicas<'_> {
+        let Some((imports, control)) = &self.attempt else { return AwaitedReplicas::default() };
+        let awaited = control.awaited_replicas(self.group, side);
+        // Until the end, the sources have all keys.
+        let is_finishing = matches!(imports.wishes.borrow().task, Some((Task::Finish { .. }, _)));
+        AwaitedReplicas { in_sync: awaited.in_sync.filter(|_| is_finishing), ..awaited }
     }
 
     fn waits(&self, reason: Option<String>) {
@@ -356,12 +350,7 @@ impl Attempt<'_> {
             return Ok(false);
         };
         let refusal = match self.step(checked, import.finish(is_forced, progress)).await? {
-            Finish::Complete => {
-                in_sync::confirm(control, checked.layout.groups.iter().map(|it| it.id))
-                    .await
-                    .err()
-                    .map(|it| it.to_string())
-            }
+            Finish::Complete => None,
             Finish::Refused(reason) => Some(reason),
             Finish::Differs(comparison) => {
                 let text = "the keys of the product differ from those of the sources";
