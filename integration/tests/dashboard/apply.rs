@@ -51,6 +51,8 @@ fn the_product_follows_the_file_and_keeps_its_keys() {
     let product = machine.wait("the product is read", |_| true);
     assert_eq!(product["groups"][0]["servers"].as_array().unwrap().len(), 2);
     assert_eq!((keys(2), product["groups"][2].is_null()), (before, true));
+    apply(&[], &within(0)).unwrap();
+    assert_eq!(keys(2), before, "a group stays if only its replica matches");
     apply(&[], &within(2)).unwrap();
     assert_eq!([1, 2].map(keys), [100, 0]);
     apply(&[&[0, 1], &[2]], "--yes").unwrap();

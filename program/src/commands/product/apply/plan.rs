@@ -27,7 +27,8 @@ impl Wanted {
     }
 
     fn may_remove_group(&self, group: &GroupReport) -> bool {
-        self.within.is_none() || group.servers.iter().any(|it| self.may_remove(&it.addr))
+        let are_within = group.servers.iter().all(|server| self.may_remove(&server.addr));
+        self.within.is_none() || (are_within && !group.servers.is_empty())
     }
 }
 
