@@ -66,7 +66,10 @@ impl<'a> Reservation<'a> {
                     ensure!(now == *layout, "a group has got another primary, or other slots");
                     return Ok(());
                 }
-                Err(error) if Instant::now() >= end => return Err(error),
+                // A new leader has begun something else, so the keys may be changing their place.
+                Err(error) if obstacle(&error).is_some() || Instant::now() >= end => {
+                    return Err(error);
+                }
                 Err(_) => sleep(EXTENSION_PERIOD).await,
             }
         }
