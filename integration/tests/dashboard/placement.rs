@@ -120,13 +120,14 @@ fn the_page_suggests_adds_and_removes_rules() {
 }
 
 #[test]
-fn the_next_leader_completes_an_interrupted_change() {
+fn the_next_leader_completes_an_interrupted_change_without_a_dead_proxy() {
     let (dir, servers) =
         (TempDir::new().expect("make a folder"), [(); 2].map(|()| RedisServer::start()));
     let mut gates = servers.each_ref().map(|server| integration::gate::Gate::before(server.addr()));
     let mut dashboard = KeywayDashboard::in_directory(dir.path());
     dashboard.expect(&json!({"order": "add_servers", "addrs": gates.each_ref().map(|gate| gate.addr().to_string())}));
     let proxy = proxy_of(&dashboard);
+    let mut other = proxy_of(&dashboard);
     let (mut client, requests) =
         (proxy.client(), String::from_iter((0..2000).map(|id| format!("INCR job:{id}\r\n"))));
     client.send(&requests);
@@ -152,6 +153,7 @@ fn the_next_leader_completes_an_interrupted_change() {
                 .is_err_and(|text| text.contains("being changed"))
         );
         dashboard.kill();
+        other.kill();
     });
     gates.iter_mut().for_each(|gate| gate.pass());
     dashboard = KeywayDashboard::in_directory(dir.path());

@@ -55,6 +55,8 @@ pub(crate) enum Document {
     Format,
     /// The placement rules.
     Placement,
+    /// The pending rules that all proxies have confirmed.
+    ConfirmedRules,
     /// The mode for durable writes, and the in-sync sets.
     Durability,
     /// What clients may do.
@@ -87,6 +89,7 @@ impl Document {
             Self::Plan => "plan",
             Self::Format => "format",
             Self::Placement => "placement",
+            Self::ConfirmedRules => "confirmed-rules",
             Self::Durability => "durability",
             Self::Access => "access",
             Self::Import => "import",

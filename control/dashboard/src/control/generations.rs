@@ -277,7 +277,12 @@ impl Control {
             next.admit(Operation::DurableWrites)?;
         }
         let changes = self.read(|product| product.keep_durable(changes))?;
-        let mut obsolete = vec![Document::NewerProxies, Document::Maintenance, Document::Import];
+        let mut obsolete = vec![
+            Document::NewerProxies,
+            Document::Maintenance,
+            Document::Import,
+            Document::ConfirmedRules,
+        ];
         self.read(|product| obsolete.extend(product.groups().map(|it| Document::History(it.id))));
         let mut generations = self.store.generations();
         generations.count(self.epoch(), accepted);

@@ -72,6 +72,8 @@ impl Leader {
         let leased = store.load_document(Document::Leases).await?;
         let imports = Rc::new(Imports::restore(&store.load_document(Document::Import).await?));
         let backups = Rc::new(Backups::restore(&store.load_document(Document::Backup).await?));
+        // Only a document that was read can be replaced.
+        store.load_document(Document::ConfirmedRules).await?;
         let store = Rc::new(store);
         let leases = Leases::new(Rc::clone(&store), Rc::clone(&proxies), lease_source, &leased);
         let log = log.clone();

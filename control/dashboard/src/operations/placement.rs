@@ -15,6 +15,7 @@ use slog::warn;
 use tokio::task::JoinSet;
 use transfer::{AwaitedReplicas, ProxyReports, RuleChange, Side, SlotPrimaries, usage_of};
 
+use crate::clients::store::Document;
 use crate::control::guard::{self, Consent};
 use crate::control::{Control, all_slots};
 use crate::error::DashboardError;
@@ -59,7 +60,16 @@ async fn resume(control: &Control) -> Result<(), String> {
     let before = control.read(Product::clone);
     let mut rules = RuleSet::of(pending.rules.clone());
     if pending.wait_ms.is_some() {
-        control.send_settings().await.map_err(|error| error.to_string())?;
+        let stored = control
+            .store
+            .load_document(Document::ConfirmedRules)
+            .await
+            .map_err(|error| error.to_string())?;
+        // A proxy that has confirmed them uses none of their keys, so it need not answer now.
+        if serde_json::from_slice(&stored).ok().as_ref() != Some(&pending) {
+            control.send_settings().await.map_err(|error| error.to_string())?;
+            note_confirmed(control, &pending).await?;
+        }
         let checked = control
             .check_primaries(searched_groups(&before))
             .await
@@ -77,11 +87,14 @@ async fn resume(control: &Control) -> Result<(), String> {
         checked.confirm().await.map_err(|error| error.to_string())?;
     }
     let verb = if rules.rules == *new { "complete" } else { "undo" };
-    set(control, &before, rules).await?;
-    control
-        .note(OWN_NAME, format!("{verb} an interrupted change of the placement rules"), None)
-        .await;
-    Ok(())
+    let result = set(control, &before, rules).await;
+    // A proxy that has missed the end gets it when it answers.
+    if control.read(|product| product.placement().next.is_none()) {
+        control
+            .note(OWN_NAME, format!("{verb} an interrupted change of the placement rules"), None)
+            .await;
+    }
+    result
 }
 
 /// Changes the rules. Without any `consent`, only returns the plan.
@@ -128,6 +141,15 @@ pub(crate) async fn change(
     Ok(OrderResult::Done)
 }
 
+/// Stores that all proxies have these pending rules.
+async fn note_confirmed(control: &Control, pending: &RuleSet) -> Result<(), String> {
+    let encoded = serde_json::to_vec(pending).unwrap_or_default();
+    control
+        .store_document(Document::ConfirmedRules, encoded)
+        .await
+        .map_err(|error| error.to_string())
+}
+
 fn replicas<'c>(control: &'c Control, primary: &BackendAddr, side: Side) -> AwaitedReplicas<'c> {
     let group =
         control.read(|product| product.group_of_server(primary.as_str()).map(|group| group.id));
@@ -153,7 +175,8 @@ async fn set(control: &Control, before: &Product, set: RuleSet) -> Result<(), St
             (*product.placement() != set).then(|| ProductChange::Placement(set.clone())),
         ))
     };
-    control.change(plan).await.map_err(|error| error.to_string())?;
+    let unconfirmed = [(Document::ConfirmedRules, Some(b"null".to_vec()))];
+    control.change_with(&unconfirmed, plan).await.map_err(|error| error.to_string())?;
     // New rules wait for the requests of all slots. An update only ends those of a primary that hangs if it names its slots.
     control.fill(&all_slots()).await.map_err(|error| error.to_string())?;
     if set.next.is_none() {
@@ -162,7 +185,7 @@ async fn set(control: &Control, before: &Product, set: RuleSet) -> Result<(), St
     // One may have joined meanwhile, and those without a lease get no updates.
     let reports = reports(control).await.map_err(|error| error.to_string())?;
     match reports.iter().all(|(report, _)| report.placement == set) {
-        true => Ok(()),
+        true => note_confirmed(control, &set).await,
         false => Err("a proxy has missed the change: try again".to_owned()),
     }
 }
