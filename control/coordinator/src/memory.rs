@@ -34,7 +34,8 @@ pub struct MemoryStore(Arc<Server>);
 
 struct Server {
     state: Mutex<State>,
-    revision: watch::Sender<i64>,
+    /// A channel wakes its receivers in random order, and a simulation needs the same one each time. So each has its own.
+    revisions: Mutex<Vec<watch::Sender<i64>>>,
     silence: watch::Sender<Silence>,
 }
 
@@ -63,7 +64,7 @@ impl Default for MemoryStore {
     fn default() -> Self {
         Self(Arc::new(Server {
             state: Mutex::default(),
-            revision: watch::Sender::new(0),
+            revisions: Mutex::default(),
             silence: watch::Sender::default(),
         }))
     }
@@ -131,6 +132,12 @@ impl MemoryStore {
 }
 
 impl Server {
+    fn announce(&self, revision: i64) {
+        for sender in self.revisions.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            sender.send_replace(revision);
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         // The tree is always valid, even after a panic.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
@@ -141,7 +148,7 @@ impl Server {
         let mut state = self.lock();
         state.sessions.remove(&id);
         if Arc::make_mut(&mut state.tree).end_session(id) {
-            self.revision.send_replace(state.tree.revision());
+            self.announce(state.tree.revision());
         }
     }
 
@@ -201,7 +208,11 @@ impl Store for MemorySession {
     }
 
     fn revisions(&self) -> watch::Receiver<i64> {
-        self.server.revision.subscribe()
+        let (sender, receiver) = watch::channel(0);
+        let mut senders = self.server.revisions.lock().unwrap_or_else(PoisonError::into_inner);
+        senders.retain(|sender| !sender.is_closed());
+        senders.push(sender);
+        receiver
     }
 
     fn apply<'a>(&'a self, changes: &'a [Change]) -> PendingAnswer<'a, Vec<NodePath>> {
@@ -209,7 +220,7 @@ impl Store for MemorySession {
             self.arrive().await?;
             let mut state = self.server.lock();
             let paths = Arc::make_mut(&mut state.tree).apply(changes, self.id)?;
-            self.server.revision.send_replace(state.tree.revision());
+            self.server.announce(state.tree.revision());
             Ok(paths)
         })
     }
