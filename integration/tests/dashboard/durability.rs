@@ -271,7 +271,10 @@ fn new_rules_move_no_key_to_a_group_whose_replica_is_cut_off() {
         .dashboard
         .confirm(&json!({"order": "change_placement", "remove": ["job:*"]}))
         .unwrap_err();
-    assert!(refusal.contains("no in-sync replica of group 1"), "{refusal}");
+    assert!(
+        refusal.contains(&format!("it waits for a replica of {}", scene.servers[0].addr())),
+        "{refusal}"
+    );
     assert_eq!(scene.ask(&format!("EXISTS {}", keys.join(" "))), ":20");
 }
 

@@ -194,9 +194,17 @@ fn an_interrupted_change_waits_for_the_keys_of_primaries_that_have_restarted_emp
         "job:*",
     ]);
     // Without a dashboard, the replicas would copy the empty primaries.
-    replicas
-        .iter()
-        .for_each(|it| drop(it.client().command(&["CONFIG", "SET", "masterauth", "wrong"])));
+    for replica in &replicas {
+        // With this priority, the change begins although they are disconnected.
+        replica.client().command(&[
+            "CONFIG",
+            "SET",
+            "masterauth",
+            "wrong",
+            "replica-priority",
+            "0",
+        ]);
+    }
     primaries
         .iter()
         .for_each(|it| drop(it.client().command(&["CLIENT", "KILL", "TYPE", "replica"])));

@@ -247,7 +247,7 @@ impl Server {
         let confirmed = await_replicas(&mut self.conn, change.context, awaited, |time, _| {
             time < REPLICA_TIMEOUT
         });
-        confirmed.await?.map_err(|unconfirmed| self.unconfirmed(&unconfirmed.reason))
+        confirmed.await?.map_err(|unconfirmed| refusal(&unconfirmed.reason))
     }
 
     /// A replica that serves reads would deny that the keys exist.
@@ -259,18 +259,11 @@ impl Server {
             readers.awaited(&mut self.conn, named.clone(), change.context).await?
         {
             if Instant::now() >= deadline {
-                return Err(self.unconfirmed(&reason));
+                return Err(refusal(&reason));
             }
             sleep(REPLICA_PAUSE).await;
         }
         Ok(())
-    }
-
-    fn unconfirmed(&self, reason: &str) -> ServerError {
-        ServerError::Unfit(format!(
-            "a replica of {} does not confirm its writes: {reason}",
-            self.conn.addr()
-        ))
     }
 
     /// Returns the keys that this server may delete afterwards. It writes none that the target has, so keys can return to a server
@@ -418,4 +411,8 @@ fn conflict(key: &[u8], [one, other]: [&BackendAddr; 2], database: u32) -> Serve
          data: merge them into one, and delete the other on its server",
         key_text(key)
     ))
+}
+
+fn refusal(reason: &str) -> ServerError {
+    ServerError::Unfit(format!("the change cannot continue, because {reason}"))
 }

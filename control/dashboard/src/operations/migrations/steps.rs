@@ -216,7 +216,7 @@ impl Migrations {
             let primaries = control.check_primaries(groups).await?;
             running.has_new_rates.set(false);
             let transfer = self.transfer(control, &primaries, batch, running);
-            let mut transfer = transfer.ok_or_else(|| of_server("the slots are offline"))?;
+            let transfer = transfer.ok_or_else(|| of_server("the slots are offline"))?;
             let turns =
                 is_cancelled && turns::check_cancellation(control, batch, &transfer, running).await;
             // ORDER: after these requests, because a promotion can begin during them.
@@ -226,12 +226,7 @@ impl Migrations {
             if turns {
                 return turns::turn(control, batch, running).await.map(Some);
             }
-            if let Err(TransferError::Unfit { text }) = admitted {
-                warn!(control.log, "keys migrate without a user for their source"; "error" => text);
-                transfer = transfer.with_source_user(false);
-            } else {
-                admitted.map_err(of_server)?;
-            }
+            let transfer = with_admission(control, transfer, admitted)?;
             let left = tokio::select! {
                 biased;
                 left = self.move_and_check(control, &transfer, running) => left,
@@ -296,6 +291,19 @@ impl Migrations {
         }
         Ok(left)
     }
+}
+
+/// The transfer without a source user, if its target has refused that.
+fn with_admission(
+    control: &Control,
+    transfer: KeyTransfer,
+    admitted: Result<(), TransferError>,
+) -> Result<KeyTransfer, DashboardError> {
+    let Err(TransferError::Unfit { text }) = admitted else {
+        return admitted.map(|()| transfer).map_err(of_server);
+    };
+    warn!(control.log, "keys migrate without a user for their source"; "error" => text);
+    Ok(transfer.with_source_user(false))
 }
 
 /// Stores that the source of a batch has no more keys.
