@@ -236,7 +236,9 @@ impl Comparing<'_> {
         if other.keys == 0
             || standing == Standing::Released
             || other.replicates(self.addr, primary)
-            || self.is_in_file(addr, other, primary)
+// Another program has swapped the roles, and the primary has copied that server since.
+|| (primary.is_linked() && primary.history.is_some() && primary.history == other.history)
+|| self.is_in_file(addr, other, primary)
         {
             return false;
         }
