@@ -79,6 +79,14 @@ impl Authority {
         self.sign(name, "ca", &hosts, VALID_UNTIL)
     }
 
+    /// A certificate that is valid for three more days.
+    #[must_use]
+    pub fn expiring(&self) -> PemFiles {
+        let date = Command::new("date").args(["-u", "-d", "+3 days", "+%Y%m%d%H%M%SZ"]).output();
+        let date = date.unwrap_or_else(|error| panic!("start date: {error}"));
+        self.sign("expiring", "ca", LOOPBACK, String::from_utf8_lossy(&date.stdout).trim())
+    }
+
     /// Certificates that a client must refuse, each with a part of the reason: expired, untrusted, and for another host.
     #[must_use]
     pub fn faulty(&self) -> [(PemFiles, &'static str); 3] {

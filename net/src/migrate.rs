@@ -119,9 +119,15 @@ impl ServerMemory {
     /// Reads the text of `INFO memory`.
     #[must_use]
     pub fn parse(info: &str) -> Self {
-        let number = |name| info_field(info, name).and_then(|text| text.parse().ok()).unwrap_or(0);
+        Self::of(|name| info_field(info, name))
+    }
+
+    /// The same from its fields.
+    #[must_use]
+    pub fn of<'i>(field: impl Fn(&str) -> Option<&'i str>) -> Self {
+        let number = |name| field(name).and_then(|text| text.parse().ok()).unwrap_or(0);
         let (used, limit): (u64, u64) = (number("used_memory"), number("maxmemory"));
-        let policy = info_field(info, "maxmemory_policy");
+        let policy = field("maxmemory_policy");
         Self {
             used: used.saturating_sub(number("mem_not_counted_for_evict")),
             limit,

@@ -19,6 +19,7 @@ use std::sync::OnceLock;
 
 use config::{ClientCertificates, TlsSettings};
 
+pub use self::certificates::Validity;
 pub use self::client::TlsClient;
 pub use self::server::TlsServer;
 pub(crate) use self::stream::TlsStream;

@@ -123,6 +123,21 @@ pub struct ProblemReport {
     pub remedy: Option<RemedyReport>,
 }
 
+/// A reason why a server is not known to be fit for its place in a list of groups.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FlawReport {
+    /// The server.
+    pub addr: String,
+    /// The kind that it would have as a problem.
+    pub kind: String,
+    /// With the way to correct it.
+    pub text: String,
+    /// The server cannot be added.
+    pub is_unusable: bool,
+    /// Its promotion would lose keys or refuse writes.
+    pub is_loss: bool,
+}
+
 /// A request that ends a problem.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemedyReport {
@@ -343,7 +358,7 @@ pub struct FailoverReport {
     pub slots_at_risk: String,
 }
 
-/// The beginning of the action of an event that warns about an accepted migration.
+/// The beginning of the action of an event that warns about an accepted order.
 pub const WARNING_PREFIX: &str = "warning: ";
 
 /// The same warning is not added again within so many seconds.

@@ -6,6 +6,7 @@
 //! (`control/generations.rs`).
 
 pub(crate) mod codis_proxies;
+pub(crate) mod fitness;
 mod generations;
 pub(crate) mod graces;
 pub(crate) mod guard;

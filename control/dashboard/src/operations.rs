@@ -12,7 +12,7 @@
 //! | `placement`             | changes the placement rules                                      |
 //! | `durability`            | changes the mode for durable writes                              |
 //! | `sentinels`             | configures and follows Redis Sentinels                           |
-//! | `new_servers`           | adds servers                                                     |
+//! | `new_servers`           | adds servers; `planned_groups` checks them for `apply`           |
 
 pub(crate) mod durability;
 pub(crate) mod failover;
@@ -24,6 +24,7 @@ pub(crate) mod members;
 pub(crate) mod migrations;
 pub(crate) mod new_servers;
 pub(crate) mod placement;
+pub(crate) mod planned_groups;
 pub(crate) mod promotions;
 pub(crate) mod roles;
 pub(crate) mod sentinels;

@@ -6,6 +6,7 @@ mod text;
 
 use admin_api::keys::{KeyLayout, KeyMoment};
 use admin_api::placement::{PlacementAdvice, RuleChangePlan};
+use admin_api::product::FlawReport;
 use routing::durability::DurabilityMode;
 use routing::placement::{PlacementRule, RuleEdit, RuleReplacement};
 use serde::{Deserialize, Serialize};
@@ -51,6 +52,8 @@ pub enum Order {
     RemoveServer { group: u16, addr: String },
     /// Adds primaries with their replicas, one group each, and assigns offline slots to them.
     AddServers { addrs: Vec<String> },
+    /// Returns the flaws that the servers would have in these groups. Changes nothing.
+    CheckServers { groups: Vec<Vec<String>> },
     /// Takes over the groups of an earlier product, with their servers, and its slots with their groups.
     Import { groups: Vec<(u16, Vec<String>)>, slots: Vec<(u16, u16)> },
     /// Makes a replica the primary of its group.
@@ -248,6 +251,8 @@ pub enum OrderResult {
     Advice(Box<PlacementAdvice>),
     /// What a change of the placement rules would do.
     RulePlan(RuleChangePlan),
+    /// Why servers are not fit.
+    Flaws(Vec<FlawReport>),
     /// Where the keys are.
     Layout(KeyLayout),
     /// The moment of a backup.

@@ -1,6 +1,7 @@
 //! Something that needs the attention of an operator, and its remedy.
 
 use crate::order::Order;
+use crate::product::fitness::{Flaw, Severity};
 
 /// Something that is wrong, or a risk.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,5 +44,15 @@ impl Problem {
 
     pub(crate) fn with_remedy(self, remedy: Remedy) -> Self {
         Self { remedy: Some(remedy), ..self }
+    }
+}
+
+impl From<Flaw> for Problem {
+    fn from(Flaw { kind, severity, text }: Flaw) -> Self {
+        // A replica that would lose keys has not done so yet.
+        Self {
+            is_warning: !matches!(severity, Severity::Contested | Severity::Unusable),
+            ..Self::new(kind, text)
+        }
     }
 }

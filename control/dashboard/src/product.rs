@@ -11,6 +11,7 @@
 //! | `promotion.rs`  | a replica becomes the primary of its group                |
 //! | `silence.rs`    | since when a server has not answered the observers        |
 //! | `server_state.rs`, `recent.rs` | what servers report, now and lately        |
+//! | `fitness.rs`    | whether a server is fit for a role, by its `profile.rs`   |
 //! | `lineage.rs`    | what is stored about the data of a group                  |
 //! | `uneven_files.rs` | how far append-only files reach that grow unevenly      |
 //! | `compare.rs`    | what is wrong with a group, and the next steps            |
@@ -41,10 +42,12 @@ mod batches;
 mod compare;
 pub(crate) mod copies;
 pub(crate) mod durability;
+pub(crate) mod fitness;
 mod forms;
 mod groups;
 mod import;
 mod lineage;
+pub(crate) mod profile;
 mod promotion;
 mod rebalance;
 mod recent;
@@ -65,6 +68,7 @@ pub(crate) use compare::{
     Comparison, Mandate, PrimaryState, ReplicaState, RoleStep, Scene, Sight, compare,
 };
 pub use durability::Durability;
+pub use fitness::FLAW_KINDS;
 pub use import::plan_import;
 pub use lineage::RestartLoss;
 pub(crate) use lineage::{Heir, Lineage, Standing, is_clearly_more};

@@ -93,7 +93,7 @@ pub use import::{
 };
 pub use key_transfer::{KeyTransfer, fence};
 pub use look::count_keys;
-pub use memory::{Obstacle, ObstacleKind, TransferNotes};
+pub use memory::{Obstacle, ObstacleKind, TransferNotes, megabytes};
 pub use observer::{ComparedKey, TransferObserver};
 pub use other_clients::OtherClients;
 pub use placement::{ProxyReports, RuleChange, SlotPrimaries, advise, usage_of};

@@ -196,7 +196,9 @@ pub(crate) fn no_room(transfer: &KeyTransfer, evicts: bool, state: &str) -> Serv
     })
 }
 
-pub(crate) fn megabytes(bytes: u64) -> String {
+/// A size for an operator.
+#[must_use]
+pub fn megabytes(bytes: u64) -> String {
     format!("{}.{} MB", bytes >> 20, ((bytes % (1 << 20)) * 10) >> 20)
 }
 

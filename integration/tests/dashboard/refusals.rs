@@ -41,6 +41,11 @@ fn is_replaced_after_a_failed_save(group: &mut Group<'_>) {
     group.dashboard.expect(&group.wait_remedy());
     group.wait_primary(1);
     group.expect_old_keys();
+    group.wait("the old primary follows", |report| {
+        group.has_roles(report) && report.has("failing_disk")
+    });
+    group.client().command(&["SET", &group.key("later"), "1"]);
+    group.servers[0].wait_for_writes_of(&group.servers[1]);
 }
 
 fn has_a_warning_unless_it_evicts(group: &mut Group<'_>) {

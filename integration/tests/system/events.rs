@@ -28,6 +28,7 @@ pub(crate) const EVENTS: &[(&str, usize, Begin)] = &[
     ("apply", 4, |it| it.remove_group()),
     ("promotion-planned", 12, |it| it.promote()),
     ("promotion-to-new-version", 40, |it| it.promote_new_version()),
+    ("promotion-to-unfit", 8, |it| it.refuse_promotion()),
     ("placement", 8, |it| it.add_rules()),
     ("backup", 8, |it| it.save_keys()),
     ("hot-restart", 4, |it| it.replace_proxy()),

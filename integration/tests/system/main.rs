@@ -94,6 +94,13 @@ fn a_dashboard_moves_slots_and_promotes_a_replica() {
 }
 
 #[test]
+fn an_unfit_replica_is_reported_and_not_promoted() {
+    run_script(
+        "store=directory replicas=1 memory=cache settings=uneven promotion-to-unfit client:ledger",
+    );
+}
+
+#[test]
 fn a_primary_restarts_without_its_data() {
     run_script("store=etcd replicas=1 failover=on primary:wipe client:ledger client:shared-keys");
 }

@@ -31,6 +31,7 @@ const SITE: &[&str] = &[
     "rules=off rules=off rules=on",
     "compression=off compression=off compression=off compression=on",
     "method=copy method=copy method=migrate",
+    "settings=equal settings=equal settings=uneven",
 ];
 
 /// The same for a round. `at` is the moment of a move at which the next event begins, and `hits` the side that it hits.
@@ -77,6 +78,9 @@ const IMPOSSIBLE: &[&str] = &[
     "machine:power-of-all durability=off",
     "primary:kill-with-another persistence=none|persistence=snapshot",
     "servers=upgrading promotion-planned",
+    "settings=uneven store=own",
+    // A failover would take the unfit replica.
+    "promotion-to-unfit events=interrupted|events=2|events=4|memory=evicting|import=|servers=upgrading",
     "promotion-to-new servers=redis|servers=valkey|servers=mixed|servers=module",
     // After a promotion, only the primary has all writes, so it must keep its file.
     "servers=upgrading durability=off|persistence=none|persistence=snapshot|reads=replicas|compression=on",

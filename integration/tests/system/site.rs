@@ -136,6 +136,12 @@ impl Site {
         }
         site.proxies = (0..site.proxy_ports.len()).map(|at| site.proxy(at).start()).collect();
         site.recover();
+        if rows.has("settings=uneven replicas=1|replicas=2") {
+            wait_until("Y-4: an unfit replica is reported", DEADLINE, || {
+                let warnings = site.status()?["warnings"].to_string();
+                warnings.contains("proto-max-bulk-len").then_some(()).ok_or(warnings)
+            });
+        }
         if rows.has("reads=replicas") {
             site.admin("group replica-reads on").unwrap();
         }
@@ -225,6 +231,9 @@ impl Site {
         let delay = if self.rows.has("replicas=0|store=own") { "1" } else { "5" };
         for (index, server) in self.servers.iter_mut().enumerate() {
             server.configure("repl-diskless-sync-delay", delay);
+            if self.rows.has("settings=uneven") && index == 0 {
+                server.configure("proto-max-bulk-len", "1gb");
+            }
             if self.rows.has("memory=evicting") && index % size > 0 {
                 ask(
                     &mut server.client(),

@@ -297,9 +297,25 @@ fn check_version(der: &CertificateDer<'_>) -> Result<(), String> {
     }
 }
 
-fn expiry(der: &CertificateDer<'_>) -> Option<u64> {
+/// The beginning and the end of a certificate, in seconds of Unix time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Validity {
+    /// Its beginning.
+    pub start: u64,
+    /// Its end.
+    pub end: u64,
+}
+
+pub(super) fn validity(der: &CertificateDer<'_>) -> Option<Validity> {
     let parsed = Certificate::from_der(der).ok()?;
-    Some(parsed.tbs_certificate().validity().not_after.to_unix_duration().as_secs())
+    let validity = parsed.tbs_certificate().validity();
+    let [start, end] =
+        [validity.not_before, validity.not_after].map(|time| time.to_unix_duration().as_secs());
+    Some(Validity { start, end })
+}
+
+fn expiry(der: &CertificateDer<'_>) -> Option<u64> {
+    validity(der).map(|validity| validity.end)
 }
 
 /// The common name (CN) of the subject.

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use config::{TlsFiles, TlsSettings};
+use routing::BackendAddr;
 use rustls::CertificateError::{NotValidForName, NotValidForNameContext};
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
@@ -12,9 +13,12 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ClientConnection, Error, SignatureScheme};
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
-use super::certificates::{Identity, Trust, has_names, provider, verify_signatures, with_versions};
+use super::certificates::{
+    Identity, Trust, Validity, has_names, provider, validity, verify_signatures, with_versions,
+};
 use super::stream::TlsStream;
 use crate::socket::Socket;
 use crate::watched::{Watched, WatchedFiles};
@@ -132,11 +136,27 @@ impl TlsClient {
     /// # Errors
     /// The connection fails, or a certificate is refused.
     pub async fn connect(&self, io: TcpStream, host: &str) -> io::Result<Socket> {
+        self.handshake(io, host).await.map(Socket::from)
+    }
+
+    /// The certificate that a server presents to a new connection. The caller sets the time limit.
+    ///
+    /// # Errors
+    /// As [`Self::connect`].
+    pub async fn presented(&self, addr: &BackendAddr) -> io::Result<Option<Validity>> {
+        let mut stream = self.handshake(crate::names::connect(addr).await?, addr.host()).await?;
+        let presented = stream.peer_certificate().and_then(validity);
+        // Otherwise, the server would log an error.
+        let _ = stream.shutdown().await;
+        Ok(presented)
+    }
+
+    async fn handshake(&self, io: TcpStream, host: &str) -> io::Result<TlsStream<TcpStream>> {
         let name = self.name.clone().map_or_else(|| server_name(host), Ok)?;
         let tls = ClientConnection::new(self.config(), name).map_err(io::Error::other)?;
         let mut stream = TlsStream::new(io, tls.into());
         stream.handshake().await?;
-        Ok(stream.into())
+        Ok(stream)
     }
 }
 

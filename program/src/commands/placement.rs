@@ -192,6 +192,8 @@ pub(super) async fn readiness(
     proxy: Option<&Proxy>,
     is_json: bool,
 ) -> Result<()> {
+    let mut flaws = dashboard.product().await?.details;
+    flaws.retain(|problem| dashboard::product::FLAW_KINDS.contains(&problem.kind.as_str()));
     let advice = Owner::Dashboard(dashboard).advice().await?;
     if is_json {
         // Scripts that name a proxy also read the fields of its own report.
@@ -203,9 +205,10 @@ pub(super) async fn readiness(
         if let Value::Object(of_product) = serde_json::to_value(advice)? {
             fields.extend(of_product);
         }
+        fields.insert("server_flaws".to_owned(), json!(flaws));
         return print(&serde_json::to_string(&fields)?);
     }
-    advice.warnings.iter().for_each(|text| warn(text));
+    advice.warnings.iter().chain(flaws.iter().map(|flaw| &flaw.text)).for_each(|text| warn(text));
     let table = (!advice.commands.is_empty())
         .then(|| tables::readiness_table(&advice.commands, has_colours()) + "\n");
     print(

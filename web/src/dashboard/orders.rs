@@ -48,6 +48,7 @@ fn response(answer: OrderResult) -> HttpResponse {
         OrderResult::Done => reply::ok(),
         OrderResult::Text(text) => reply::json(&text),
         OrderResult::RulePlan(plan) => reply::json(&plan),
+        OrderResult::Flaws(flaws) => reply::json(&flaws),
         OrderResult::Layout(layout) => reply::json(&layout),
         OrderResult::Moment(moment) => reply::json(&moment),
         OrderResult::Advice(advice) => reply::json(&advice),

@@ -5,6 +5,7 @@
 //! Bounds: [`ANSWER_TIMEOUT`] for connecting and a reply, [`REPLY_BYTES_MAX`] per reply, [`IDLE_MAX`] idle connections per
 //! server.
 
+pub(crate) mod certificates;
 mod role;
 mod settings;
 mod writes;
@@ -18,6 +19,7 @@ use std::time::Duration;
 use net::Connector;
 use net::client::within;
 use net::liveness::silent_servers;
+use net::tls::Validity;
 use net::{ClientError, RedisClient};
 use routing::{BackendAddr, RoutingError};
 use tokio::sync::{Mutex, Notify};
@@ -29,6 +31,7 @@ pub(crate) use self::writes::{WriteRefusal, high_memory_use};
 use crate::clients::proxies::Unanswered;
 use crate::events::now;
 pub use crate::product::ServerInfo;
+use crate::product::profile::CERTIFICATE_FIELD;
 use crate::product::{
     MODULES_FIELD, ROLE_REFUSAL_FIELD, Recents, SCHEME_FIELD, ServerState, Sight, followed,
 };
@@ -67,10 +70,6 @@ pub(crate) struct ServerRole {
     pub(crate) primary: Option<String>,
     /// Its replicas.
     pub(crate) replicas: Vec<String>,
-    /// Whether it is a node of a Redis Cluster, which has slots of its own.
-    pub(crate) is_cluster_node: bool,
-    /// Whether it is a Keyway proxy, whose keys are those of other servers.
-    pub(crate) is_proxy: bool,
 }
 
 /// The last answer of a server.
@@ -101,7 +100,8 @@ impl LastAnswer {
 #[derive(Clone)]
 struct ServerSettings {
     run_id: String,
-    read: Instant,
+    /// `None`: they are read again with the next answer.
+    read: Option<Instant>,
     fields: ServerInfo,
 }
 
@@ -111,6 +111,7 @@ struct Contact {
     idle: Vec<RedisClient>,
     settings: Option<ServerSettings>,
     write_refusal: Option<WriteRefusal>,
+    certificate: certificates::Presented,
     /// Held while its role changes.
     changing: Arc<Mutex<()>>,
 }
@@ -192,6 +193,13 @@ impl Servers {
         self.contact(addr, |contact| contact.settings = None);
     }
 
+    /// The same without a new check of its permissions.
+    pub(crate) fn expire_settings(&self, addr: &str) {
+        self.contact(addr, |contact| {
+            contact.settings.iter_mut().for_each(|known| known.read = None);
+        });
+    }
+
     /// Fails if a server could not follow the address that the product has for a primary.
     pub(crate) async fn check_port(&self, addr: &str) -> Result<(), String> {
         let mismatch = || self.last().get(addr)?.state.as_ref()?.port_mismatch.clone();
@@ -236,13 +244,10 @@ impl Servers {
 
     /// Reads the role of a server.
     pub(crate) async fn role(&self, addr: &str) -> Result<ServerRole, String> {
-        let info = self.info(addr).await.map_err(|error| unanswered(addr, &error))?;
-        let state = ServerState::of(&info);
+        let state = self.state(addr).await?;
         Ok(ServerRole {
             primary: state.link.map(|link| link.primary),
             replicas: state.replicas.into_iter().map(|(addr, _)| addr).collect(),
-            is_cluster_node: info.get("cluster_enabled").is_some_and(|value| value == "1"),
-            is_proxy: info.contains_key(net::client::PROXY_FIELD),
         })
     }
 
@@ -309,6 +314,11 @@ impl Servers {
         if addr.starts_with(routing::TLS_SCHEME) {
             info.insert(SCHEME_FIELD.to_owned(), routing::TLS_SCHEME.to_owned());
         }
+        if let Some(Validity { start, end }) =
+            self.contact(addr, |contact| contact.certificate.validity)
+        {
+            info.insert(CERTIFICATE_FIELD.to_owned(), format!("[{start},{end}]"));
+        }
         let run_id = info.get("run_id").cloned().unwrap_or_default();
         let known = self
             .contact(addr, |contact| contact.settings.clone())
@@ -316,14 +326,19 @@ impl Servers {
         let is_ready = info.get("loading").is_none_or(|value| value == "0")
             && !info.contains_key(net::client::PROXY_FIELD);
         let mut settings = known.clone().map(|known| known.fields).unwrap_or_default();
-        if is_ready && known.as_ref().is_none_or(|known| known.read.elapsed() >= SETTINGS_PERIOD) {
+        if is_ready
+            && known
+                .as_ref()
+                .is_none_or(|known| known.read.is_none_or(|read| read.elapsed() >= SETTINGS_PERIOD))
+        {
             // The question causes an error in the statistics of the server, so a permission is only checked once.
             let is_permitted = known.is_some() && !settings.contains_key(ROLE_REFUSAL_FIELD);
             settings = settings::read_settings(client, addr, &info).await?;
             if !is_permitted && let Err(refusal) = role::command(client).await? {
                 settings.insert(ROLE_REFUSAL_FIELD.to_owned(), refusal);
             }
-            let read = ServerSettings { run_id, read: Instant::now(), fields: settings.clone() };
+            let read =
+                ServerSettings { run_id, read: Some(Instant::now()), fields: settings.clone() };
             self.contact(addr, |contact| contact.settings = Some(read));
             // Proxies only do this on the servers that they use.
             if known.is_none() && followed(&info).is_some() {

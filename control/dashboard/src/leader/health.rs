@@ -11,11 +11,16 @@ use std::time::Duration;
 use config::FailoverMode;
 use coordinator::CoordinatorError;
 use coordinator::codis3::{Dashboard, Paths};
+use net::tls::Tls;
+use routing::BackendAddr;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::clients::servers::certificates::Presented;
 use crate::clients::store::place::Place;
 use crate::control::Control;
+use crate::events::now;
 use crate::problem::Problem;
+use crate::product::fitness::expiring;
 
 const PERIOD: Duration = Duration::from_secs(3);
 /// A store that needs longer for a write is a problem.
@@ -32,14 +37,17 @@ pub(crate) struct Health {
     /// With the cause.
     silent_members: RefCell<BTreeMap<String, String>>,
     store_fault: RefCell<Option<String>>,
+    /// Of the members of the coordinator.
+    certificates: RefCell<BTreeMap<BackendAddr, Presented>>,
     /// The beginning of the running check of the store.
     checking: Cell<Option<Instant>>,
 }
 
 impl Health {
     pub(crate) fn new(place: Place) -> Self {
-        let (running, missing, silent_members, store_fault, checking) = Default::default();
-        Self { place, running, missing, silent_members, store_fault, checking }
+        let (running, missing, silent_members, store_fault, certificates, checking) =
+            Default::default();
+        Self { place, running, missing, silent_members, store_fault, certificates, checking }
     }
 
     /// The versions of the running dashboards, by address. Empty: the product is in a directory.
@@ -86,6 +94,9 @@ impl Health {
                 }
             });
         }
+        for addr in self.place.tls_addrs() {
+            control.spawn(Rc::clone(&self).watch_certificate(addr));
+        }
         loop {
             self.checking.set(Some(Instant::now()));
             self.check_store(&control).await;
@@ -93,6 +104,15 @@ impl Health {
                 self.note_dashboards(&dashboards);
             }
             self.checking.set(None);
+            sleep(PERIOD).await;
+        }
+    }
+
+    async fn watch_certificate(self: Rc<Self>, addr: BackendAddr) {
+        let mut presented = Presented::default();
+        loop {
+            presented = presented.updated(&Tls::installed().coordinator, &addr).await;
+            self.certificates.borrow_mut().insert(addr.clone(), presented);
             sleep(PERIOD).await;
         }
     }
@@ -157,6 +177,11 @@ impl Health {
             );
             all.push(Problem::new("missing_dashboard", text).warning());
         }
+        all.extend(self.certificates.borrow().iter().filter_map(|(addr, presented)| {
+            let remedy = "restart that member unless it reads its files again";
+            expiring(&format!("the coordinator {addr}"), presented.validity?, now(), remedy)
+                .map(Problem::from)
+        }));
         all.extend(self.single_store(control));
         all
     }

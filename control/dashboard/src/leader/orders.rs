@@ -9,11 +9,11 @@ use self::record::Record;
 use crate::control::Control;
 use crate::control::guard::{self, Consent};
 use crate::error::DashboardError;
-use crate::operations::members::{
-    self, add_proxy, bring_online, drain_proxy, known_proxy, remove_proxy,
-};
+use crate::operations::members;
+use crate::operations::migrations::Migrations;
 use crate::operations::{
-    Operations, durability, groups, maintenance, new_servers, placement, roles, sentinels,
+    Operations, durability, groups, maintenance, new_servers, placement, planned_groups, roles,
+    sentinels,
 };
 use crate::order::{Order, OrderResult};
 
@@ -50,6 +50,46 @@ async fn execute(
     let Operations { migrations, members, rule_turn, .. } = operations;
     members::check_order(control, &order)?;
     match order {
+        Order::AddSentinels { addrs } => sentinels::add(control, &addrs).await?,
+        Order::RemoveSentinel { addr, is_forced } => {
+            sentinels::remove(control, &addr, is_forced).await?;
+        }
+        Order::ResyncSentinels => sentinels::configure_all(control).await?,
+        Order::ChangePlacement { add, remove, before, replace } => {
+            let edit = RuleEdit { add, remove, before, replace };
+            return placement::change(control, rule_turn, &edit, Some(consent)).await;
+        }
+        Order::PlanPlacement { edit } => {
+            return placement::change(control, rule_turn, &edit, None).await;
+        }
+        Order::SetDurability { mode } => return durability::set(control, mode).await,
+        Order::SuggestPlacement => return placement::advise(control).await,
+        Order::AddProxy { .. }
+        | Order::ReinitProxy { .. }
+        | Order::DrainProxy { .. }
+        | Order::RemoveProxy { .. }
+        | Order::SignOffProxy { .. }
+        | Order::Backup => {
+            return members::execute(control, members, order, consent).await;
+        }
+        Order::Restore { .. } | Order::Recover { .. } => {
+            let result = members::execute(control, members, order, consent).await?;
+            migrations.forget_drains(control).await;
+            return Ok(result);
+        }
+        order => return execute_on_groups(control, migrations, order, consent).await,
+    }
+    Ok(OrderResult::Done)
+}
+
+/// Executes an order that concerns the servers of groups, or their slots.
+async fn execute_on_groups(
+    control: &Control,
+    migrations: &Migrations,
+    order: Order,
+    consent: Consent,
+) -> Result<OrderResult, DashboardError> {
+    match order {
         Order::CreateGroup { group } => {
             control.change_one(|product| product.create_group(group)).await?;
         }
@@ -64,6 +104,9 @@ async fn execute(
             groups::add_replica(control, group, &addr, &datacenter, consent).await?;
         }
         Order::AddServers { addrs } => new_servers::add(control, &addrs, consent).await?,
+        Order::CheckServers { groups } => {
+            return Ok(OrderResult::Flaws(planned_groups::check(control, &groups).await));
+        }
         Order::Import { groups, slots } => groups::import(control, &groups, &slots).await?,
         Order::RemoveServer { group, addr } => {
             groups::remove_server(control, group, &addr, consent).await?;
@@ -86,39 +129,6 @@ async fn execute(
         }
         Order::Resend { group: Some(group) } => groups::resend_group(control, group).await?,
         Order::Resend { group: None } => groups::resend_all(control).await?,
-        Order::AddProxy { addr, is_new } => {
-            add_proxy(control, members, &addr, is_new, consent).await?;
-        }
-        Order::ReinitProxy { token } => {
-            let proxy = known_proxy(control, &token)?;
-            bring_online(control, members, &proxy).await.map_err(DashboardError::Unfinished)?;
-        }
-        Order::DrainProxy { token } => drain_proxy(control, &token).await?,
-        Order::RemoveProxy { token, is_forced } => {
-            remove_proxy(control, members, &token, is_forced).await?;
-        }
-        Order::AddSentinels { addrs } => sentinels::add(control, &addrs).await?,
-        Order::RemoveSentinel { addr, is_forced } => {
-            sentinels::remove(control, &addr, is_forced).await?;
-        }
-        Order::ResyncSentinels => sentinels::configure_all(control).await?,
-        Order::ChangePlacement { add, remove, before, replace } => {
-            let edit = RuleEdit { add, remove, before, replace };
-            return placement::change(control, rule_turn, &edit, Some(consent)).await;
-        }
-        Order::PlanPlacement { edit } => {
-            return placement::change(control, rule_turn, &edit, None).await;
-        }
-        Order::SetDurability { mode } => return durability::set(control, mode).await,
-        Order::SuggestPlacement => return placement::advise(control).await,
-        Order::SignOffProxy { .. } | Order::Backup => {
-            return members::execute(control, members, order, consent).await;
-        }
-        Order::Restore { .. } | Order::Recover { .. } => {
-            let result = members::execute(control, members, order, consent).await?;
-            migrations.forget_drains(control).await;
-            return Ok(result);
-        }
         order => return slots::execute(control, migrations, order, consent).await,
     }
     Ok(OrderResult::Done)

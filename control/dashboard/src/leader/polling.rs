@@ -24,7 +24,7 @@ pub(super) struct Polling {
     members: Rc<Members>,
     /// Questions without an answer yet.
     asked: RefCell<BTreeSet<String>>,
-    /// The same for the checks of writes, which must not delay the next INFO.
+    /// The same for the checks of writes and certificates, which must not delay the next INFO.
     checked: RefCell<BTreeSet<String>>,
 }
 
@@ -75,6 +75,7 @@ impl Polling {
         self.observer.note_answer_of_server();
         if self.checked.borrow_mut().insert(addr.to_owned()) {
             servers.check_writes(addr, &info).await;
+            servers.check_certificate(addr).await;
             self.checked.borrow_mut().remove(addr);
         }
     }

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::order::OrderResult;
+use crate::product::fitness::Severity;
 use crate::product::{ProductChange, Refusal};
 
 /// How long the order waits for the replicas to join.
@@ -76,17 +77,33 @@ pub(crate) async fn set(
     }))
 }
 
-async fn check_product(control: &Control) -> Result<(), Refusal> {
+async fn check_product(control: &Control) -> Result<(), DashboardError> {
     if control.settings.failover.mode != FailoverMode::On {
         return Err(Refusal::new(
             "durable writes need `failover = \"on\"`, because a replica must take over from a primary that restarts",
-        ));
+).into());
     }
     for proxy in control.all_proxies() {
         let stats = control.proxies.stats(&proxy).await;
         let stats = stats
             .map_err(|error| Refusal::new(format!("the proxy {}: {error}", proxy.admin_addr)))?;
         check_proxy(&proxy, &stats, DurabilityMode::On)?;
+    }
+    let primaries = control.read(|product| {
+        Vec::from_iter(
+            product
+                .used_groups()
+                .into_iter()
+                .filter_map(|id| product.primary(id).map(str::to_owned)),
+        )
+    });
+    for addr in primaries {
+        // One that does not answer gets no set, and `status` reports its Sentinels when it does.
+        if let Err(refusal @ DashboardError::Refused(_)) =
+            control.refuse_flaw(&addr, Severity::Contested).await
+        {
+            return Err(refusal);
+        }
     }
     Ok(())
 }

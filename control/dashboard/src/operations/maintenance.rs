@@ -14,6 +14,7 @@ use slog::info;
 use tokio::time::{Instant, sleep};
 
 use crate::clients::store::Document;
+use crate::control::guard::Consent;
 use crate::control::notes::Maintained;
 use crate::control::{Control, histories, strict};
 use crate::error::DashboardError;
@@ -72,7 +73,7 @@ pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String, Dashb
         let replica = replica.map_err(|reason| {
             Refusal::new(format!("{addr} is the primary of group {}: {reason}", group.id))
         })?;
-        promotions::promote(control, group.id, &replica.addr, Cause::Planned).await?;
+        promotions::promote_planned(control, group.id, &replica.addr, Consent::Missing).await?;
         let deadline = Instant::now() + FOLLOW_TIMEOUT;
         wait_for_role(control, group.id, addr, deadline).await?;
         // A replica that has got a later PING of the old primary needs a snapshot of the new one.

@@ -28,7 +28,7 @@ use coordinator::codis3::Proxy;
 use slog::{info, warn};
 
 use self::backups::Backup;
-pub(crate) use self::joining::add_proxy;
+use self::joining::add_proxy;
 use crate::clients::observer::Observations;
 use crate::clients::proxies::Unanswered;
 use crate::control::guard::Consent;
@@ -210,35 +210,43 @@ pub(crate) fn check_order(control: &Control, order: &Order) -> Result<(), Dashbo
     }
 }
 
-/// Executes an order that signs a proxy off, or that saves or replaces the product.
+/// Executes an order that concerns a proxy, or that saves or replaces the product.
 pub(crate) async fn execute(
     control: &Control,
     members: &Members,
     order: Order,
     consent: Consent,
 ) -> Result<OrderResult, DashboardError> {
-    Ok(OrderResult::Text(match order {
-        Order::Backup => backups::write(control)?,
+    match order {
+        Order::AddProxy { addr, is_new } => {
+            add_proxy(control, members, &addr, is_new, consent).await?
+        }
+        Order::ReinitProxy { token } => {
+            let proxy = known_proxy(control, &token)?;
+            bring_online(control, members, &proxy).await.map_err(DashboardError::Unfinished)?;
+        }
+        Order::DrainProxy { token } => drain_proxy(control, &token).await?,
+        Order::RemoveProxy { token, is_forced } => {
+            remove_proxy(control, members, &token, is_forced).await?
+        }
+        Order::SignOffProxy { addr } => departures::sign_off(control, members, &addr).await?,
+        Order::Backup => return Ok(OrderResult::Text(backups::write(control)?)),
         Order::Restore { backup, by_keys } => {
-            recovery::restore(control, Backup::parse(backup)?, by_keys, consent).await?
+            return recovery::restore(control, Backup::parse(backup)?, by_keys, consent)
+                .await
+                .map(OrderResult::Text);
         }
         Order::Recover { keeps_product } => {
-            recovery::recover(control, keeps_product, consent).await?
-        }
-        Order::SignOffProxy { addr } => {
-            return departures::sign_off(control, members, &addr).await.map(|()| OrderResult::Done);
+            return recovery::recover(control, keeps_product, consent).await.map(OrderResult::Text);
         }
         // The caller executes all others.
-        _ => return Ok(OrderResult::Done),
-    }))
+        _ => {}
+    }
+    Ok(OrderResult::Done)
 }
 
 /// Sends all slots and the Sentinels to a proxy, and lets it accept clients.
-pub(crate) async fn bring_online(
-    control: &Control,
-    members: &Members,
-    proxy: &Proxy,
-) -> Result<(), String> {
+async fn bring_online(control: &Control, members: &Members, proxy: &Proxy) -> Result<(), String> {
     let failed = |error| format!("the proxy {}: {error}", proxy.admin_addr);
     // ORDER: with its slots, the proxy connects to the primaries.
     self::expectations::send_first(control, proxy).await.map_err(failed)?;
@@ -257,7 +265,7 @@ pub(crate) async fn bring_online(
     control.proxies.set_sentinels(proxy, &sentinels).await.map_err(failed)
 }
 
-pub(crate) async fn drain_proxy(control: &Control, token: &str) -> Result<(), DashboardError> {
+async fn drain_proxy(control: &Control, token: &str) -> Result<(), DashboardError> {
     let proxy = known_proxy(control, token)?;
     control.proxies.drain(&proxy).await.map_err(|error| {
         DashboardError::Proxies(format!(
@@ -268,7 +276,7 @@ pub(crate) async fn drain_proxy(control: &Control, token: &str) -> Result<(), Da
 }
 
 /// Stops a proxy and removes it from the product.
-pub(crate) async fn remove_proxy(
+async fn remove_proxy(
     control: &Control,
     members: &Members,
     token: &str,
@@ -291,7 +299,7 @@ pub(crate) async fn remove_proxy(
     control.leases.forget(token).await.map_err(DashboardError::Store)
 }
 
-pub(crate) fn known_proxy(control: &Control, token: &str) -> Result<Proxy, Refusal> {
+fn known_proxy(control: &Control, token: &str) -> Result<Proxy, Refusal> {
     let proxy = control.read(|product| product.proxy(token).cloned());
     proxy.ok_or_else(|| Refusal::new(format!("the proxy {token} does not exist")))
 }

@@ -18,6 +18,7 @@ use transfer::KeyCount;
 use crate::control::guard::{self, Consent};
 use crate::control::{Control, slots_of};
 use crate::error::DashboardError;
+use crate::product::fitness::Severity;
 use crate::product::{Product, ProductChange, Refusal, key_count};
 
 /// The most servers in a chain of replicas.
@@ -26,22 +27,17 @@ const CHAIN_MAX: usize = 8;
 /// Checks that a server answers and can belong to a group.
 pub(crate) async fn check(control: &Control, addr: &str) -> Result<(), DashboardError> {
     config::check_server(addr).map_err(|error| Refusal::new(error.to_string()))?;
-    let proxy =
-        || Refusal::new(format!("{addr} is a proxy, not a server: name a Redis or Valkey server"));
+
     // A `codis-proxy` answers INFO like one of its servers.
     if control.read(|product| product.proxies().iter().any(|one| one.proxy_addr == addr)) {
-        return Err(proxy().into());
+        return Err(Refusal::new(format!(
+            "{addr} is a proxy, not a server: name a Redis or Valkey server"
+        ))
+        .into());
     }
-    let role = control.servers.role(addr).await.map_err(DashboardError::Server)?;
-    if role.is_proxy {
-        return Err(proxy().into());
-    }
+    control.refuse_flaw(addr, Severity::Unusable).await?;
     if let Some(known) = known_as(control, addr).await {
         return Err(Refusal::new(format!("{addr} is the same server as {known}")).into());
-    }
-    if role.is_cluster_node {
-        let text = format!("{addr} is a node of a Redis Cluster, which has slots of its own");
-        return Err(Refusal::new(text).into());
     }
     Ok(())
 }

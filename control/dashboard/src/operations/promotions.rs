@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::heirs::heir;
 use crate::clients::servers::NewRole;
+use crate::control::guard::Consent;
 use crate::control::{Control, histories, losses, strict};
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
@@ -101,6 +102,26 @@ pub(crate) enum Promoted {
     WithoutPrimary,
 }
 
+/// Promotes a replica of a primary that serves. Nothing is lost, unless the operator has confirmed it.
+pub(crate) async fn promote_planned(
+    control: &Control,
+    group: u16,
+    replica: &str,
+    consent: Consent,
+) -> Result<(), DashboardError> {
+    if control.maintained.borrow().contains_key(replica) {
+        let text = format!("{replica} is in maintenance and may be stopped: restart it first");
+        return Err(Refusal::new(text).into());
+    }
+    control.check_successor(group, replica, consent).await?;
+    strict::check_successor(control, group, replica).await?;
+    let servers = control.read(|product| product.existing_group(group).cloned())?.servers;
+    for follower in servers.iter().filter(|one| one.addr != replica) {
+        control.servers.check_port(&follower.addr).await.map_err(Refusal::new)?;
+    }
+    promote(control, group, replica, Cause::Planned).await.map(drop)
+}
+
 /// Promotes a replica. Unless the promotion is planned, the writes that the replica has not received may be lost.
 pub(crate) async fn promote(
     control: &Control,
@@ -108,17 +129,6 @@ pub(crate) async fn promote(
     replica: &str,
     cause: Cause,
 ) -> Result<Promoted, DashboardError> {
-    if cause == Cause::Planned && control.maintained.borrow().contains_key(replica) {
-        let text = format!("{replica} is in maintenance and may be stopped: restart it first");
-        return Err(Refusal::new(text).into());
-    }
-    if cause == Cause::Planned {
-        strict::check_successor(control, group, replica).await?;
-        let servers = control.read(|product| product.existing_group(group).cloned())?.servers;
-        for follower in servers.iter().filter(|one| one.addr != replica) {
-            control.servers.check_port(&follower.addr).await.map_err(Refusal::new)?;
-        }
-    }
     control.change(|product| Ok(vec![begin_promotion(product, group, replica, cause)?])).await?;
     let promoting = Promoting::note(control, group);
     let promoted = match begin(control, group, replica, cause).await {

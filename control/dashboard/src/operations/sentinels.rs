@@ -357,7 +357,15 @@ pub(crate) async fn remove(
         servers.retain(|known| known != addr);
         Ok(vec![ProductChange::Sentinels(Sentinels { servers, out_of_sync: true })])
     };
-    control.change(removed).await.map(drop)
+    control.change(removed).await?;
+    // It would count as an unknown Sentinel of these servers.
+    control.read(|product| {
+        product
+            .groups()
+            .flat_map(|group| &group.servers)
+            .for_each(|server| control.servers.expire_settings(&server.addr));
+    });
+    Ok(())
 }
 
 /// Ends the monitoring of a group before the dashboard replaces its primary. Otherwise the Sentinels would restore the

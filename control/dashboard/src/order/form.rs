@@ -35,6 +35,7 @@ impl Order {
             Self::CancelMigrations { slots } | Self::DeleteStrayKeys { slots } => {
                 check_count("slots", slots.len())
             }
+            Self::CheckServers { groups } => check_count("groups", groups.len()),
             Self::PlanPlacement { edit } => check_rules(edit),
             Self::ChangePlacement { add, remove, replace, .. } => check_rules(&RuleEdit {
                 add: add.clone(),
@@ -61,6 +62,7 @@ impl Order {
             | Self::SignOffProxy { addr }
             | Self::RemoveSentinel { addr, .. } => vec![addr],
             Self::AddServers { addrs } | Self::AddSentinels { addrs } => addrs.iter().collect(),
+            Self::CheckServers { groups } => groups.iter().flatten().collect(),
             Self::Import { groups, .. } => groups.iter().flat_map(|(_, addrs)| addrs).collect(),
             _ => Vec::new(),
         }

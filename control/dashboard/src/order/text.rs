@@ -24,6 +24,7 @@ impl fmt::Display for Order {
             Self::Import { groups, slots } => {
                 write!(f, "import {} groups and {} slots", groups.len(), slots.len())
             }
+            Self::CheckServers { .. } => f.write_str("check servers"),
             Self::Promote { group, addr } => write!(f, "promote {addr} in group {group}"),
             Self::Maintain { addr } => write!(f, "take {addr} out of use for its maintenance"),
             Self::ExpectRestore { group, is_expected } => {

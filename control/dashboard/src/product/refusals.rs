@@ -40,6 +40,10 @@ impl Software {
         }
     }
 
+    pub(crate) fn modules(&self) -> impl Iterator<Item = &str> {
+        self.modules.keys().map(String::as_str)
+    }
+
     /// Whether a primary may replicate commands that this software does not know.
     pub(crate) fn may_refuse(&self, primary: &Self) -> bool {
         self.redis < primary.redis

@@ -7,6 +7,7 @@ use net::probe::ListedReplica;
 use routing::durability::REFUSALS_FIELD;
 use serde::{Deserialize, Serialize};
 
+use super::profile::Profile;
 use super::refusals::{ModuleErrors, Software, module_errors};
 
 /// The fields of INFO, and some settings.
@@ -31,7 +32,7 @@ pub(crate) const PORT_MISMATCH_FIELD: &str = "keyway_port_mismatch";
 pub(crate) const PARKED: &str = "127.0.0.1:0";
 
 /// What dashboards, proxies, replicas, monitoring and subscribers send to a server. None of it changes a key.
-const HARMLESS_COMMANDS: &str = "acl auth client command config dbsize get hello info latency ping psubscribe psync publish \
+const HARMLESS_COMMANDS: &str = "acl auth client command config dbsize ft._list get hello info latency ping psubscribe psync publish pubsub \
     readonly replconf replicaof role script select slaveof slowlog spublish ssubscribe subscribe time wait";
 /// It has about 90 bytes.
 const EMPTY_SNAPSHOT_BYTES_MAX: u64 = 128;
@@ -152,6 +153,7 @@ pub(crate) struct ServerState {
     pub(crate) port_mismatch: Option<String>,
     /// See [`ROLE_REFUSAL_FIELD`].
     pub(crate) role_refusal: Option<String>,
+    pub(crate) profile: Profile,
 }
 
 impl ServerState {
@@ -215,6 +217,7 @@ impl ServerState {
             min_replicas: number(MIN_REPLICAS_FIELD).unwrap_or(0),
             port_mismatch: info.get(PORT_MISMATCH_FIELD).cloned(),
             role_refusal: info.get(ROLE_REFUSAL_FIELD).cloned(),
+            profile: Profile::of(info),
             run_id,
             link,
         }
@@ -290,7 +293,7 @@ fn possible_writes(info: &ServerInfo) -> u64 {
     let calls = |(name, value): (&String, &String)| {
         let command = name.strip_prefix("cmdstat_")?.split('|').next()?;
         let calls = value.strip_prefix("calls=")?.split(',').next()?.parse().ok()?;
-        HARMLESS_COMMANDS.split(' ').all(|one| one != command).then_some(calls)
+        HARMLESS_COMMANDS.split(' ').all(|one| !one.eq_ignore_ascii_case(command)).then_some(calls)
     };
     info.iter().filter_map(calls).fold(0, u64::saturating_add)
 }

@@ -242,6 +242,19 @@ impl Scene<'_> {
         }
     }
 
+    /// The replica has no room for the keys, until the operator follows the refusal.
+    pub(super) fn refuse_promotion(&mut self) {
+        let replica = &self.site.servers[self.replica];
+        ask(&mut replica.client(), "CONFIG SET maxmemory 1");
+        let refusal = self
+            .site
+            .admin(&format!("promote {}", replica.addr()))
+            .expect_err("Y-3: an unfit replica is not promoted");
+        let remedy = refusal.split_once("Send ").and_then(|(_, rest)| rest.split_once(" to it"));
+        ask(&mut replica.client(), remedy.unwrap_or_else(|| panic!("Y-4: {refusal}")).0);
+        self.promote();
+    }
+
     /// The old primary refuses some commands of the new one, until it is upgraded, too.
     pub(super) fn promote_new_version(&mut self) {
         self.faults_since.get_or_insert_with(SystemTime::now);

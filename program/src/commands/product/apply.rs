@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use admin_api::moves::SCRIPTS_ADVICE;
-use admin_api::product::ProductReport;
+use admin_api::product::{FlawReport, ProductReport};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use dashboard::{Allowed, Order};
 use routing::BackendAddr;
@@ -22,7 +22,7 @@ use super::progress::{self, Step};
 use super::{Client, ensure};
 use crate::admin::error::RequestError;
 use crate::cli::{settings, values};
-use crate::commands::slots::show;
+use crate::commands::slots::{show, warn};
 use crate::process::output::Failure;
 
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -62,9 +62,9 @@ pub(super) async fn run(
     is_confirmed: bool,
     is_json: bool,
 ) -> Result<String> {
-    let lines = Vec::from_iter(
-        Plan::of(&dashboard.product().await?, wanted)?.changes.iter().map(ToString::to_string),
-    );
+    let first = Plan::of(&dashboard.product().await?, wanted)?;
+    let lines = Vec::from_iter(first.changes.iter().map(ToString::to_string));
+    let warnings = check_servers(dashboard, wanted, &first).await?;
     let mut done = Vec::new();
     while is_confirmed
         && let report = dashboard.product().await?
@@ -84,7 +84,7 @@ pub(super) async fn run(
     }
     Ok(match () {
         () if is_json => {
-            serde_json::json!({"plan": lines, "matches": is_confirmed || lines.is_empty()})
+            serde_json::json!({"plan": lines, "warnings": warnings,  "matches": is_confirmed || lines.is_empty()})
                 .to_string()
         }
         () if is_confirmed || lines.is_empty() => {
@@ -92,6 +92,48 @@ pub(super) async fn run(
         }
         () => lines.join("\n") + "\n\nto make these changes, repeat the command with --yes",
     })
+}
+
+/// Refuses a plan with a step that would fail or lose keys. Shows the other flaws of the servers, and returns them.
+async fn check_servers(
+    dashboard: &Client<'_>,
+    wanted: &Wanted,
+    plan: &Plan<'_>,
+) -> Result<Vec<String>> {
+    if plan.changes.is_empty() {
+        return Ok(Vec::new());
+    }
+    let groups =
+        wanted.groups.iter().map(|group| group.iter().map(ToString::to_string).collect()).collect();
+    let flaws: Vec<FlawReport> = match dashboard.order(&Order::CheckServers { groups }).await {
+        Ok(body) => serde_json::from_str(&body).context("read the flaws of the servers")?,
+        // A dashboard of 0.3.0, or a user who may only read. Each step still has its own checks.
+        Err(error) => {
+            let text = format!("it is unknown whether the servers are fit: {error:#}");
+            warn(&text);
+            return Ok(vec![text]);
+        }
+    };
+    let is_promoted = |addr: &str| {
+        plan.changes.iter().any(|change| matches!(change, Change::Promote(_, new) if new == addr))
+    };
+    let (fatal, others): (Vec<_>, Vec<_>) = flaws
+        .into_iter()
+        .partition(|flaw| flaw.is_unusable || (flaw.is_loss && is_promoted(&flaw.addr)));
+    others.iter().for_each(|flaw| warn(&flaw.text));
+    let way_on = |flaw: FlawReport| match flaw.is_loss {
+        true => format!(
+            "{}. To accept this, add it as a replica, run `keyway admin promote {} --force`, and then repeat `apply`",
+            flaw.text, flaw.addr
+        ),
+        false => flaw.text,
+    };
+    ensure!(
+        fatal.is_empty(),
+        "nothing was changed: {}",
+        Vec::from_iter(fatal.into_iter().map(way_on)).join("; ")
+    );
+    Ok(others.into_iter().map(|flaw| flaw.text).collect())
 }
 
 /// If a step only lacks a confirmation, adds the commands that take it with one.

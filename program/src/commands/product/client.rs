@@ -81,22 +81,20 @@ impl<'a> Client<'a> {
             })
         };
         let response = confirming(is_confirmed, send).await?;
-        if order.clone().allowed_mut().is_some() {
+        if order.clone().allowed_mut().is_some() || matches!(order, Order::Promote { .. }) {
             self.show_warning().await;
         }
         Ok(response)
     }
 
-    /// Shows the warning about the migration that was just accepted. It runs even if the events cannot be read.
+    /// Shows the warnings about the order that was just accepted. It runs even if the events cannot be read.
     async fn show_warning(&self) {
         let events = self.product().await.map(|product| product.events).unwrap_or_default();
         let Some(newest) = events.first() else { return };
-        let mut recent = events
+        let recent = events
             .iter()
             .take_while(|event| newest.time.saturating_sub(event.time) <= WARNING_SECONDS);
-        recent
-            .find_map(|event| event.action.strip_prefix(WARNING_PREFIX))
-            .inspect(|text| warn(text));
+        recent.filter_map(|event| event.action.strip_prefix(WARNING_PREFIX)).for_each(warn);
     }
 
     pub(super) async fn request(

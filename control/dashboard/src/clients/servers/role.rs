@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::settings::setting;
 use super::{ANSWER_TIMEOUT, REPLY_BYTES_MAX, Servers};
+use crate::product::profile::{Disk, IGNORES_DISK};
 use crate::product::{PARKED, ServerState};
 
 /// The name in all versions, and that since Redis 5.
@@ -47,6 +48,7 @@ impl Servers {
                 return Ok(Err(format!("{addr} has changed in the meantime")));
             }
             let unsaved = self.change_role(&mut client, role, &before).await?;
+            self.expire_settings(addr);
             let seen = Instant::now();
             self.note(addr, seen, Ok(self.read_info(addr, &mut client).await?));
             Ok(Ok(unsaved.filter(|_| info.get("config_file").is_some_and(|file| !file.is_empty()))))
@@ -73,6 +75,10 @@ impl Servers {
         }
         if primary.is_some_and(|primary| before.follows(primary)) {
             return Ok(None);
+        }
+        if matches!(role, NewRole::Replica(_)) && before.profile.disk == Disk::Fatal {
+            // It would abort at the first write of its primary.
+            client.request(&[b"CONFIG", b"SET", IGNORES_DISK.as_bytes(), b"yes"]).await?;
         }
         if self.limits_writes && role == NewRole::Primary {
             // Its replicas connect later.

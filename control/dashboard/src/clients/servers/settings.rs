@@ -1,10 +1,18 @@
 //! The settings of a server that INFO does not show.
 
 use net::{ClientError, RedisClient};
+use resp::value::Value;
 
-use crate::product::{
-    IGNORES_LIMIT_FIELD, MIN_REPLICAS_FIELD, PORT_MISMATCH_FIELD, SYNC_DELAY_FIELD, ServerInfo,
+use crate::product::profile::{
+    COMPARED_SETTINGS, DISK_SETTINGS, INDEXES_FIELD, SENTINELS_FIELD, has_channels, has_disk_error,
 };
+use crate::product::{
+    IGNORES_LIMIT_FIELD, MIN_REPLICAS_FIELD, MODULES_FIELD, PORT_MISMATCH_FIELD, SYNC_DELAY_FIELD,
+    ServerInfo,
+};
+
+/// Further search indexes of a server are not compared.
+const INDEXES_MAX: usize = 100;
 
 /// The settings that the dashboard needs, as far as the server permits CONFIG.
 pub(super) async fn read_settings(
@@ -12,7 +20,12 @@ pub(super) async fn read_settings(
     addr: &str,
     info: &ServerInfo,
 ) -> Result<ServerInfo, ClientError> {
-    let Some(limit) = setting(client, "maxmemory").await? else { return Ok(ServerInfo::new()) };
+    let mut fields = sentinels_and_indexes(client, info).await?;
+    let Some(limit) = setting(client, "maxmemory").await? else { return Ok(fields) };
+    let disk_settings = DISK_SETTINGS.into_iter().filter(|_| has_disk_error(info));
+    for name in COMPARED_SETTINGS.into_iter().chain(disk_settings) {
+        fields.extend(setting(client, name).await?.map(|value| (name.to_owned(), value)));
+    }
     let delay = match setting(client, "repl-diskless-sync").await?.as_deref() {
         Some("yes") => setting(client, "repl-diskless-sync-delay").await?,
         _ => Some("0".to_owned()),
@@ -29,7 +42,32 @@ pub(super) async fn read_settings(
         (IGNORES_LIMIT_FIELD, ignores_limit),
         ("maxmemory", Some(limit)),
     ];
-    Ok(all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect())
+    fields.extend(all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))));
+    Ok(fields)
+}
+
+/// The Sentinels and the search indexes. A server that can have none is not asked.
+async fn sentinels_and_indexes(
+    client: &mut RedisClient,
+    info: &ServerInfo,
+) -> Result<ServerInfo, ClientError> {
+    let mut fields = ServerInfo::new();
+    let sentinels = match has_channels(info) {
+        true => {
+            let reply = client.request(&[b"PUBSUB", b"NUMSUB", b"__sentinel__:hello"]).await?;
+            reply.as_array().and_then(|pair| pair.get(1)?.as_integer())
+        }
+        false => Some(0),
+    };
+    fields.extend(sentinels.map(|count| (SENTINELS_FIELD.to_owned(), count.to_string())));
+    if info.get(MODULES_FIELD).is_some_and(|modules| modules.contains("name=search,")) {
+        let reply = client.request(&[b"FT._LIST"]).await?;
+        let names = reply.as_array().unwrap_or_default().iter().filter_map(Value::as_str);
+        let names =
+            serde_json::to_string(&Vec::from_iter(names.take(INDEXES_MAX))).unwrap_or_default();
+        fields.insert(INDEXES_FIELD.to_owned(), names);
+    }
+    Ok(fields)
 }
 
 /// A replica gets the port by which the dashboard reaches its primary, and `tls-replication` has to fit that.

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use config::Secret;
 use coordinator::{Coordinator, CoordinatorError, Directory, Filesystem, Kind, Timeouts};
+use net::tls::Tls;
+use routing::BackendAddr;
 
 /// Where the product is stored.
 #[derive(Clone, Debug)]
@@ -57,6 +59,18 @@ impl Place {
             credentials: credentials.clone(),
         };
         hosts.split(',').filter(|_| hosts.contains(',')).map(member).collect()
+    }
+
+    /// The members of a coordinator that are reached with TLS.
+    pub(crate) fn tls_addrs(&self) -> Vec<BackendAddr> {
+        let Self::Coordinator { addrs, .. } = self else { return Vec::new() };
+        let is_enabled = Tls::installed().coordinator.is_enabled();
+        let members = addrs
+            .split(',')
+            .map(str::trim)
+            .filter(|addr| is_enabled || addr.starts_with("https://"));
+        let places = members.map(|addr| addr.split_once("://").map_or(addr, |(_, place)| place));
+        places.filter_map(|place| place.split('/').next()?.parse().ok()).collect()
     }
 
     pub(crate) fn changes_max(&self) -> usize {

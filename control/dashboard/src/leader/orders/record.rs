@@ -24,6 +24,7 @@ impl Record {
     pub(super) fn begin(control: &Control, migrations: &Migrations, order: &Order) -> Option<Self> {
         if let Order::Rebalance { is_confirmed: false, .. }
         | Order::CheckMigrations { .. }
+        | Order::CheckServers { .. }
         | Order::SuggestPlacement
         | Order::PlanPlacement { .. }
         | Order::ReserveKeys { .. }

@@ -14,13 +14,11 @@ use crate::operations::failover::SilentPrimary;
 use crate::operations::roles::Roles;
 use crate::order::Order;
 use crate::problem::{Problem, Remedy};
+use crate::product::fitness::{Demands, Role, Server, flaws};
 use crate::product::{Comparison, PrimaryState, ServerState, Sight, is_clearly_more, slot_set};
 
 /// For how long a loss is a problem. Afterwards, the event log and the metrics have it.
 const LOSS_SECONDS: u64 = 3600;
-
-/// The time that the dashboard needs to find a restart and to park the replicas.
-const SYNC_DELAY_MIN: Duration = Duration::from_secs(3);
 
 /// A server that fails for a shorter time needs no remedy: it may be restarting, or this dashboard is overloaded.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -36,8 +34,7 @@ pub(super) struct GroupFacts<'a> {
     pub(super) is_used: bool,
     /// A copy has left keys in it.
     pub(super) has_leftovers: bool,
-    /// The dashboard sets `min-replicas-to-write`.
-    pub(super) limits_writes: bool,
+    pub(super) demands: Demands,
     pub(super) silent: Option<&'a SilentPrimary>,
     /// Why its primary executes no writes.
     pub(super) write_refusal: Option<WriteRefusal>,
@@ -71,7 +68,7 @@ impl GroupFacts<'_> {
             replicas
                 .chain(self.hidden_keys())
                 .chain(self.expected_restore())
-                .chain(self.risks().into_iter().map(Problem::warning))
+                .chain(self.risks())
                 .map(named),
         );
         let is_restoring = self.compared.lineage.restores_until.is_some()
@@ -355,50 +352,27 @@ impl GroupFacts<'_> {
 
     /// What would go wrong later.
     fn risks(&self) -> Vec<Problem> {
-        let (addr, mut risks) = (self.addr(), Vec::new());
-        if self.compared.replicas.is_empty() {
-            let text = format!("{addr} has no replica, so nothing can replace it");
-            return self.is_used.then(|| Problem::new("no_replica", text)).into_iter().collect();
-        }
-        let primary = self.state(addr);
-        if primary.and_then(|state| state.sync_delay).is_some_and(|delay| delay < SYNC_DELAY_MIN) {
-            let text = format!(
-                "if {addr} restarts without its data, its replicas delete theirs before the dashboard can prevent it: set \
-                 repl-diskless-sync yes and repl-diskless-sync-delay 5 on all servers of the group"
+        let server = |addr| Some(Server { addr, state: self.state(addr)? });
+        let primary = server(self.addr());
+        let mut risks = Vec::new();
+        if self.compared.replicas.is_empty() && self.is_used {
+            risks.push(
+                Problem::new(
+                    "no_replica",
+                    format!("{} has no replica, so nothing can replace it", self.addr()),
+                )
+                .warning(),
             );
-            risks.push(Problem::new("fast_sync", text));
         }
-        for server in &self.group.servers {
-            let (other, Some(state)) = (&server.addr, self.state(&server.addr)) else { continue };
-            if other != addr
-                && !self.limits_writes
-                && state.min_replicas >= self.compared.replicas.len() as u64
-            {
+        for addr in self.group.servers.iter().map(|server| server.addr.as_str()) {
+            let Some(own) = server(addr) else { continue };
+            let role = if addr == self.addr() { Role::Primary } else { Role::Replica(primary) };
+            risks.extend(flaws(own, role, self.demands).into_iter().map(Problem::from));
+            if let Some(error) = self.roles.attempt(addr).and_then(|attempt| attempt.unsaved) {
                 let text = format!(
-                    "after a failover, {other} would refuse writes with NOREPLICAS: add a replica, or lower its min-replicas-to-write"
+                    "{addr} cannot save its role in its configuration file ({error}), so it has the old one after a restart"
                 );
-                risks.push(Problem::new("too_few_replicas", text));
-            }
-            risks.extend(
-                state.port_mismatch.iter().map(|text| Problem::new("replication_port", text)),
-            );
-            if let Some(refusal) = &state.role_refusal {
-                risks.push(Problem::new("fixed_role", format!("the dashboard cannot change the role of {other}: permit REPLICAOF ({refusal})")));
-            }
-            if primary.is_some_and(|primary| !primary.format.reads(state.format)) {
-                risks.push(Problem::new("mixed_versions", format!("after a promotion of the newer server {other}, {addr} cannot load its snapshots")));
-            } else if state.is_linked()
-                && primary.is_some_and(|primary| !state.format.reads(primary.format))
-            {
-                risks.push(Problem::new("mixed_versions", format!("{other} is older than {addr}, may refuse its commands, and cannot synchronize again after a long interruption")));
-            } else if primary.is_some_and(|primary| state.software.may_refuse(&primary.software)) {
-                risks.push(Problem::new("mixed_versions", format!("{other} is older than {addr} or lacks one of its modules, and may refuse its commands")));
-            }
-            if let Some(error) = self.roles.attempt(other).and_then(|attempt| attempt.unsaved) {
-                let text = format!(
-                    "{other} cannot save its role in its configuration file ({error}), so it has the old one after a restart"
-                );
-                risks.push(Problem::new("unsaved_role", text));
+                risks.push(Problem::new("unsaved_role", text).warning());
             }
         }
         risks

@@ -7,12 +7,14 @@ use coordinator::codis3::Group;
 use super::groups::GroupFacts;
 use crate::clients::observer::Observations;
 use crate::clients::proxies::Unanswered;
+use crate::clients::servers::LastAnswer;
 use crate::control::Control;
 use crate::events::{ProductEvent, now};
 use crate::operations::failover::{Failover, SilentPrimary};
 use crate::operations::roles::Roles;
 use crate::order::{Allowed, Order, RESTORE_TEXT};
 use crate::problem::{Problem, Remedy};
+use crate::product::fitness::{Demands, Flaw, Role, Server, flaws};
 use crate::product::{Comparison, PrimaryState, Product, Share, copies};
 
 /// The problems of all groups, those of primaries first.
@@ -46,7 +48,7 @@ pub(crate) fn of_groups(
                 silent: silent.iter().find(|one| one.group == group.id),
                 write_refusal: control.servers.write_refusal(&compared.lineage.primary),
                 proxy_refusal: proxy_refusal(product, observed, &compared.lineage.primary),
-                limits_writes: control.settings.min_replicas_to_write > 0,
+                demands: control.demands(compared.replicas.len()),
                 hindrance: failover.hindrance(group.id, compared),
                 spare: spare.map(|(id, _)| *id).filter(|id| *id != group.id),
                 is_maintained: &|addr| maintained.contains_key(addr),
@@ -55,8 +57,37 @@ pub(crate) fn of_groups(
             Some(facts.problems())
         };
         let (primaries, others): (Vec<_>, Vec<_>) = product.groups().filter_map(problems).unzip();
-        primaries.into_iter().flatten().chain(others.into_iter().flatten()).collect()
+        let of_groups = primaries.into_iter().flatten().chain(others.into_iter().flatten());
+        of_groups.chain(of_peers(product, &last)).collect()
     })
+}
+
+/// What the primaries with slots lack of each other.
+fn of_peers(product: &Product, last: &BTreeMap<String, LastAnswer>) -> Vec<Problem> {
+    let primary = |group: u16| {
+        let addr = product.primary(group)?;
+        Some((group, Server { addr, state: last.get(addr)?.state.as_ref()? }))
+    };
+    let primaries = Vec::from_iter(product.used_groups().into_iter().filter_map(primary));
+    let lacks = |server: Server<'_>, other: Server<'_>| {
+        flaws(server, Role::Peer(other, 0), Demands::default())
+    };
+    // Most servers are alike, so each is only compared with one of each kind.
+    let mut kinds: Vec<Server<'_>> = Vec::new();
+    for (_, server) in &primaries {
+        if kinds.iter().all(|kind| !lacks(*kind, *server).is_empty()) {
+            kinds.push(*server);
+        }
+    }
+    let problems = |(group, server): &(u16, Server<'_>)| {
+        let flaws = kinds.iter().map(|kind| lacks(*server, *kind)).find(|flaws| !flaws.is_empty());
+        let named = |flaw: Flaw| {
+            Problem::from(Flaw { text: format!("group {group}: {}", flaw.text), ..flaw })
+                .of_group(*group)
+        };
+        Vec::from_iter(flaws.into_iter().flatten().map(named))
+    };
+    primaries.iter().flat_map(problems).collect()
 }
 
 /// A proxy whose clients a primary has just refused, and the cause.

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use coordinator::codis3::Group;
 use tokio::time::timeout;
 
 use super::{Failover, obstacle_if_dead};
@@ -84,21 +83,11 @@ impl Failover {
                 .filter(|one| one.group == Some(group) || SHARED_PROBLEMS.contains(&one.kind))
                 .map(|one| format!("- {}", one.text)),
         );
-        lines.extend(unchecked_settings(control, &known));
+
         lines.extend(codis_proxies::failover_delay(control).await);
         lines.push("nothing was changed".to_owned());
         Ok(OrderResult::Text(lines.join("\n")))
     }
-}
-
-/// A line for each server whose settings the dashboard cannot read.
-fn unchecked_settings(control: &Control, group: &Group) -> Vec<String> {
-    let last = control.servers.last();
-    let state = |addr: &String| last.get(addr)?.state.as_ref();
-    let addrs = group.servers.iter().map(|server| &server.addr);
-    let unchecked =
-        addrs.filter(|addr| state(addr).is_some_and(|state| state.sync_delay.is_none()));
-    unchecked.map(|addr| format!("- {addr} refuses CONFIG: check its masterauth and its repl-diskless-sync-delay yourself")).collect()
 }
 
 /// What the candidate lacks.

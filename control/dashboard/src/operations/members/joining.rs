@@ -66,7 +66,7 @@ impl RefusedProxies {
 }
 
 /// Registers the proxy with this admin address, and starts it.
-pub(crate) async fn add_proxy(
+pub(super) async fn add_proxy(
     control: &Control,
     members: &Members,
     addr: &str,

@@ -5,12 +5,11 @@
 //!
 //! Bounds: [`CHECK_TIMEOUT`] for all servers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::moves::MoveOptions;
-use admin_api::product::{WARNING_PREFIX, WARNING_SECONDS};
 use admin_api::readiness::{ReadinessReport, connection_name};
 use coordinator::codis3::Slot;
 use tokio::task::JoinSet;
@@ -23,7 +22,6 @@ use super::grace::Checked;
 use crate::control::guard::{self, Consent};
 use crate::control::{Control, codis_proxies};
 use crate::error::DashboardError;
-use crate::events::{OWN_NAME, now};
 use crate::order::Allowed;
 use crate::product::{Product, ProductChange, Refusal, slot_set};
 
@@ -63,6 +61,10 @@ pub(crate) async fn check(
         |(slot, _): &(u16, u16)| product.slot(*slot).is_ok_and(|slot| slot.group_id == 0);
     let offline: Vec<_> = slots.iter().copied().filter(is_offline).collect();
     guard::check(consent, guard::slots::risk(control, &product, &offline).await)?;
+    let routes = slots
+        .iter()
+        .filter_map(|(slot, target)| Some((product.slot(*slot).ok()?.group_id, *target)));
+    let routes = BTreeSet::from_iter(routes);
     let mut transfers = transfers(control, slots, allow, options);
     for transfer in
         transfers.iter().filter(|_| options.stray == admin_api::moves::StrayKeys::Delete)
@@ -84,7 +86,7 @@ pub(crate) async fn check(
     codis_proxies::check_sources(control, moved.map(|one| &one.request().source)).await?;
     let reports = ask_readiness(control).await;
     if !allow.broken_scripts {
-        let targets = std::collections::BTreeSet::from_iter(slots.iter().map(|(_, target)| target));
+        let targets = BTreeSet::from_iter(slots.iter().map(|(_, target)| target));
         transfer::check_scripts(slots.len(), targets.len(), &reports).map_err(Refusal::new)?;
     }
     guard::check(
@@ -97,7 +99,9 @@ pub(crate) async fn check(
         return Err(Refusal::new(text).into());
     }
     check_clients(&transfers, &reports).await.map_err(|error| Refusal::new(error.to_string()))?;
-    guard::check(consent, risk_of_other_clients(control, &transfers, reports).await).map(|()| allow)
+    guard::check(consent, risk_of_other_clients(control, &transfers, reports).await)?;
+    control.warn_of_targets(routes.into_iter()).await;
+    Ok(allow)
 }
 
 /// The risk of programs that use the sources without the proxies of the product. What is uncertain becomes an event.
@@ -115,14 +119,7 @@ async fn risk_of_other_clients(
     }));
     let sources = transfers.iter().map(|one| one.request().source.clone());
     let others = OtherClients::find(sources, &reports, &control.context()).await;
-    if let Some(warning) = others.warning().map(|text| format!("{WARNING_PREFIX}{text}"))
-        && control
-            .events()
-            .iter()
-            .all(|event| event.action != warning || event.time + WARNING_SECONDS <= now())
-    {
-        control.note(OWN_NAME, warning, None).await;
-    }
+    control.warn(others.warning()).await;
     others.risk()
 }
 

@@ -249,7 +249,7 @@ pub(crate) async fn promote(
         )
     {
         let is_older = is_older(control, old, addr);
-        promotions::promote(control, group, addr, Cause::Planned).await?;
+        promotions::promote_planned(control, group, addr, consent).await?;
         let is_late = timeout(FOLLOW_TIMEOUT, await_followers(control, group)).await.is_err()
             || !control.may_act();
         return Ok(match is_older {

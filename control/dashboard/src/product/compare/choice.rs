@@ -1,6 +1,7 @@
 //! Which replica takes over from a primary that is dead, or has lost its data.
 //!
-//! The one with the highest offset, then the lowest priority number (0: never), then one in the data center of the old primary.
+//! The one with the highest offset, then one that has room and a working disk, then the lowest priority number (0: never), then one
+//! in the data center of the old primary.
 //! One that has refused commands ranks last.
 //!
 //! Invariants:
@@ -14,6 +15,7 @@ use std::time::Duration;
 use coordinator::codis3::GroupServer;
 
 use super::{Comparing, PrimaryState, Sight, is_synced};
+use crate::product::fitness::would_lose;
 use crate::product::lineage::Standing;
 use crate::product::recent::BEHIND_MAX;
 use crate::product::server_state::ServerState;
@@ -64,6 +66,7 @@ impl Comparing<'_> {
                         (
                             self.lineage.has_refused(addr),
                             Reverse(offset),
+                            would_lose(state),
                             is_maintained,
                             state.priority,
                             is_distant,

@@ -1,0 +1,380 @@
+//! Whether a server is fit for a role. Pure.
+//!
+//! Invariants: O-4 only [`flaws`] answers that. A flaw never blocks an automatic failover: it ranks equally current candidates.
+
+use std::time::Duration;
+
+use net::tls::Validity;
+use transfer::megabytes;
+
+use super::profile::{Disk, Profile};
+use super::server_state::ServerState;
+
+/// The time that the dashboard needs to find a restart and to park the replicas.
+const SYNC_DELAY_MIN: Duration = Duration::from_secs(3);
+
+/// A certificate is reported so many seconds before its end, but only in the last quarter of its life.
+const EXPIRY_SECONDS: u64 = 14 * 24 * 3600;
+
+/// The kinds of the problems that are flaws.
+pub const FLAW_KINDS: [&str; 13] = [
+    "unknown_sentinel",
+    "expiring_certificate",
+    "failing_disk",
+    "small_server",
+    "different_settings",
+    "missing_module",
+    "missing_index",
+    "mixed_versions",
+    "fast_sync",
+    "too_few_replicas",
+    "replication_port",
+    "fixed_role",
+    "unchecked_server",
+];
+
+/// A server with its address.
+#[derive(Clone, Copy)]
+pub(crate) struct Server<'a> {
+    pub(crate) addr: &'a str,
+    pub(crate) state: &'a ServerState,
+}
+
+/// What a server is, or is going to be.
+#[derive(Clone, Copy)]
+pub(crate) enum Role<'a> {
+    /// The first server of a group.
+    Primary,
+    /// It may take over from this primary. `None`: that one does not answer.
+    Replica(Option<Server<'a>>),
+    /// It serves slots beside this primary, or gets them from it, with so many bytes.
+    Peer(Server<'a>, u64),
+}
+
+/// What the product expects of its servers.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Demands {
+    /// The replicas in the group of the server.
+    pub(crate) replicas: usize,
+    /// The Sentinels of the product.
+    pub(crate) sentinels: usize,
+    /// The dashboard sets `min-replicas-to-write`.
+    pub(crate) limits_writes: bool,
+    /// Seconds since 1970.
+    pub(crate) now: u64,
+}
+
+/// What a flaw means, the worst one last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Severity {
+    /// The server does not tell whether it is fit.
+    Unknown,
+    Warning,
+    /// Another program may change its role at any time.
+    Contested,
+    /// As a primary, it would evict or refuse what the current one does not.
+    Loss,
+    /// It cannot belong to a group.
+    Unusable,
+}
+
+/// A reason why a server is not known to be fit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Flaw {
+    pub(crate) kind: &'static str,
+    pub(crate) severity: Severity,
+    /// With the way to correct it.
+    pub(crate) text: String,
+}
+
+impl Flaw {
+    fn new(kind: &'static str, severity: Severity, text: String) -> Self {
+        debug_assert!(severity == Severity::Unusable || FLAW_KINDS.contains(&kind), "{kind}");
+        Self { kind, severity, text }
+    }
+
+    fn warning(kind: &'static str, text: String) -> Self {
+        Self::new(kind, Severity::Warning, text)
+    }
+}
+
+/// All flaws of a server in a role. It is fit if there is none.
+pub(crate) fn flaws(server: Server<'_>, role: Role<'_>, demands: Demands) -> Vec<Flaw> {
+    if let Some(flaw) = unusable(server) {
+        return vec![flaw];
+    }
+    let mut flaws = Vec::new();
+    match role {
+        Role::Primary => {
+            flaws.extend(own_flaws(server, demands));
+            flaws.extend(fast_sync(server).filter(|_| demands.replicas > 0));
+        }
+        Role::Replica(primary) => {
+            flaws.extend(own_flaws(server, demands));
+            flaws.extend(as_successor(server, primary, demands));
+            flaws.extend(primary.and_then(|primary| other_software(server, primary)));
+            flaws.extend(primary.into_iter().flat_map(|primary| other_settings(server, primary)));
+        }
+        Role::Peer(other, bytes) => {
+            flaws.extend(no_room_for_slots(server, bytes));
+            flaws.extend(other_settings(server, other));
+            flaws.extend(missing_features(server, other));
+        }
+    }
+    flaws
+}
+
+/// Whether a replica would evict keys or refuse writes as a primary, whatever the old one did.
+pub(super) fn would_lose(state: &ServerState) -> bool {
+    let flaws = as_successor(
+        Server { addr: "", state },
+        None,
+        Demands { limits_writes: true, ..Demands::default() },
+    );
+    flaws.iter().any(|flaw| flaw.severity == Severity::Loss)
+}
+
+/// The flaw of a certificate that ends soon.
+pub(crate) fn expiring(
+    owner: &str,
+    Validity { start, end }: Validity,
+    now: u64,
+    remedy: &str,
+) -> Option<Flaw> {
+    let left = end.saturating_sub(now);
+    let time = match left {
+        0 => "has expired".to_owned(),
+        1..172_800 => format!("expires in less than {} h", left / 3600 + 1),
+        _ => format!("expires in {} days", left / 86_400),
+    };
+    let text = format!("the certificate that {owner} presents {time}: renew it, and {remedy}");
+    (left < EXPIRY_SECONDS.min(end.saturating_sub(start) / 4))
+        .then(|| Flaw::warning("expiring_certificate", text))
+}
+
+fn unusable(Server { addr, state }: Server<'_>) -> Option<Flaw> {
+    let text = match state.profile {
+        Profile { is_proxy: true, .. } => {
+            format!("{addr} is a proxy, not a server: name a Redis or Valkey server")
+        }
+        Profile { is_cluster_node: true, .. } => {
+            format!("{addr} is a node of a Redis Cluster, which has slots of its own")
+        }
+        _ => return None,
+    };
+    Some(Flaw::new("unusable_server", Severity::Unusable, text))
+}
+
+/// What does not depend on the role.
+fn own_flaws(Server { addr, state }: Server<'_>, demands: Demands) -> Vec<Flaw> {
+    let unknown = |text: String| Flaw::new("unchecked_server", Severity::Unknown, text);
+    let mut flaws = Vec::new();
+    match state.profile.sentinels.map(|count| count.saturating_sub(demands.sentinels as u64)) {
+        Some(0) => {}
+        Some(count) => flaws.push(Flaw::new("unknown_sentinel", Severity::Contested, format!(
+            "Sentinels that the product does not know watch {addr} ({count}). Their failover would lose writes: send SENTINEL REMOVE to each (docs/switching/sentinels.md)"
+        ))),
+        None if state.is_loading => {}
+        None => flaws.push(unknown(format!("it is unknown whether Sentinels watch {addr}: permit PUBSUB to the dashboard"))),
+    }
+    let reload = "send CONFIG SET tls-cert-file FILE to the server, which does not read its files again by itself";
+    flaws.extend(
+        state
+            .profile
+            .certificate
+            .and_then(|validity| expiring(addr, validity, demands.now, reload)),
+    );
+    if demands.replicas == 0 {
+        return flaws;
+    }
+    flaws.extend(state.port_mismatch.clone().map(|text| Flaw::warning("replication_port", text)));
+    if let Some(refusal) = &state.role_refusal {
+        flaws.push(Flaw::warning(
+            "fixed_role",
+            format!("the dashboard cannot change the role of {addr}: permit REPLICAOF ({refusal})"),
+        ));
+    }
+    if state.sync_delay.is_none() && !state.is_loading {
+        flaws.push(unknown(format!(
+            "{addr} refuses CONFIG: check its masterauth and its repl-diskless-sync-delay yourself"
+        )));
+    }
+    flaws
+}
+
+fn fast_sync(Server { addr, state }: Server<'_>) -> Option<Flaw> {
+    state.sync_delay.filter(|delay| *delay < SYNC_DELAY_MIN)?;
+    Some(Flaw::warning(
+        "fast_sync",
+        format!(
+            "if {addr} restarts without its data, its replicas delete theirs before the dashboard can prevent it: set \
+         repl-diskless-sync yes and repl-diskless-sync-delay 5 on all servers of the group"
+        ),
+    ))
+}
+
+/// What a replica would do as the primary. It ignores its `maxmemory` until then.
+fn as_successor(
+    Server { addr, state }: Server<'_>,
+    primary: Option<Server<'_>>,
+    demands: Demands,
+) -> Vec<Flaw> {
+    let own = &state.profile;
+    let theirs = primary.map(|primary| &primary.state.profile);
+    let needed = match primary {
+        Some(primary)
+            if !state.replicates(primary.addr, primary.state) || state.evicts_as_replica =>
+        {
+            own.memory
+                .used
+                .saturating_sub(own.dataset)
+                .saturating_add(primary.state.profile.dataset)
+        }
+        Some(_) => own.memory.used,
+        // The replicas of a full cache are all near their limits, and none is worse for that.
+        None => own.memory.used - own.memory.used / 10,
+    };
+    // A full cache does the same with either server.
+    let is_stricter = theirs.is_none_or(|theirs| {
+        theirs.memory.limit == 0
+            || own.memory.limit < theirs.memory.limit
+            || own.memory.evicts != theirs.memory.evicts
+    });
+    let mut flaws = Vec::new();
+    if (1..needed).contains(&own.memory.limit) && is_stricter {
+        let wanted = theirs.map_or(0, |theirs| theirs.memory.limit);
+        let command = match theirs.filter(|_| (1..=own.memory.limit).contains(&wanted)) {
+            Some(theirs) => format!("maxmemory-policy {}", theirs.policy),
+            None => format!("maxmemory {wanted}"),
+        };
+        flaws.push(Flaw::new("small_server", Severity::Loss, format!(
+            "as the primary, {addr} would {}: it needs {}, and its maxmemory is {}. Send CONFIG SET {command} to it",
+            overflow(own), megabytes(needed), megabytes(own.memory.limit)
+        )));
+    }
+    if own.disk != Disk::Harmless && theirs.is_none_or(|theirs| theirs.disk == Disk::Harmless) {
+        flaws.push(Flaw::new("failing_disk", Severity::Loss, format!(
+            "as the primary, {addr} would refuse writes, because it cannot write to its disk: its log has the reason"
+        )));
+    }
+    if own.disk == Disk::Fatal {
+        flaws.push(Flaw::warning("failing_disk", format!(
+            "{addr} cannot write to its disk, and as a replica it aborts at the next write: repair the disk, or send CONFIG SET replica-ignore-disk-write-errors yes to it"
+        )));
+    }
+    if !demands.limits_writes && state.min_replicas >= demands.replicas.max(1) as u64 {
+        flaws.push(Flaw::warning("too_few_replicas", format!(
+            "after a failover, {addr} would refuse writes with NOREPLICAS: add a replica, or lower its min-replicas-to-write"
+        )));
+    }
+    flaws
+}
+
+fn no_room_for_slots(Server { addr, state }: Server<'_>, bytes: u64) -> Option<Flaw> {
+    let room = state.profile.memory.room().filter(|room| *room < bytes)?;
+    Some(Flaw::warning(
+        "small_server",
+        format!(
+            "{addr} has room for {}, and would {}: its share of the keys is about {}. Raise its maxmemory",
+            megabytes(room),
+            overflow(&state.profile),
+            megabytes(bytes)
+        ),
+    ))
+}
+
+fn other_software(
+    Server { addr: other, state }: Server<'_>,
+    Server { addr, state: primary }: Server<'_>,
+) -> Option<Flaw> {
+    let text = if !primary.format.reads(state.format) {
+        format!("after a promotion of the newer server {other}, {addr} cannot load its snapshots")
+    } else if state.is_linked() && !state.format.reads(primary.format) {
+        format!(
+            "{other} is older than {addr}, may refuse its commands, and cannot synchronize again after a long interruption"
+        )
+    } else if state.software.may_refuse(&primary.software) {
+        format!(
+            "{other} is older than {addr} or lacks one of its modules, and may refuse its commands"
+        )
+    } else {
+        return None;
+    };
+    Some(Flaw::warning("mixed_versions", text))
+}
+
+/// The settings of another server that its clients would miss.
+fn other_settings(server: Server<'_>, other: Server<'_>) -> Vec<Flaw> {
+    let (own, theirs) = (&server.state.profile, &other.state.profile);
+    let higher = |own: Option<u64>, theirs: Option<u64>| {
+        theirs.filter(|theirs| own.is_some_and(|own| own < *theirs))
+    };
+    let has_other_policy =
+        (own.memory.evicts || theirs.memory.evicts) && own.policy != theirs.policy;
+    let differences = [
+        theirs.events.as_ref().filter(|_| !own.has_events_of(theirs)).map(|events| {
+            (
+                "publishes fewer keyspace events than",
+                format!("send CONFIG SET notify-keyspace-events {events} to it"),
+            )
+        }),
+        has_other_policy.then(|| {
+            (
+                "treats a full memory differently from",
+                format!("send CONFIG SET maxmemory-policy {} to it", theirs.policy),
+            )
+        }),
+        higher(own.databases, theirs.databases).map(|count| {
+            ("has fewer databases than", format!("restart it with databases {count}"))
+        }),
+        higher(own.value_bytes_max, theirs.value_bytes_max).map(|bytes| {
+            (
+                "accepts smaller values than",
+                format!("send CONFIG SET proto-max-bulk-len {bytes} to it"),
+            )
+        }),
+    ];
+    let flaw = |(difference, remedy)| {
+        Flaw::warning(
+            "different_settings",
+            format!("{} {difference} {}: {remedy}", server.addr, other.addr),
+        )
+    };
+    differences.into_iter().flatten().map(flaw).collect()
+}
+
+/// Replicas get the indexes of their primary, but no move carries them.
+fn missing_features(Server { addr, state }: Server<'_>, other: Server<'_>) -> Vec<Flaw> {
+    let modules = other
+        .state
+        .software
+        .modules()
+        .filter(|name| state.software.modules().all(|own| own != *name));
+    // Valkey 9 lists the engine for scripts, which others have without a module.
+    let modules = modules.filter(|name| *name != "lua").map(|name| {
+        Flaw::warning(
+            "missing_module",
+            format!(
+                "{addr} lacks the module {name} of {}: upgrade it, or restart it with loadmodule",
+                other.addr
+            ),
+        )
+    });
+    let indexes = other.state.profile.indexes.difference(&state.profile.indexes).map(|name| {
+        Flaw::warning(
+            "missing_index",
+            format!(
+                "{addr} lacks the search index {name:.100} of {}: send its FT.CREATE to it",
+                other.addr
+            ),
+        )
+    });
+    modules.chain(indexes).collect()
+}
+
+fn overflow(profile: &Profile) -> &'static str {
+    if profile.memory.evicts { "evict keys" } else { "refuse writes" }
+}
+
+#[cfg(test)]
+mod tests;

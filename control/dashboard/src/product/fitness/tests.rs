@@ -1,0 +1,116 @@
+//! The flaws of servers that differ from a usual one in some fields.
+
+use super::*;
+
+const DAY: u64 = 86_400;
+const USUAL: &str = "redis_version=7.0.15 role=master master_replid=a used_memory=11000000 used_memory_dataset=10000000 \
+    maxmemory=0 maxmemory_policy=noeviction notify-keyspace-events= databases=16 keyway_sync_delay=5";
+const LINKED: &str = "role=slave master_host=a master_port=1 master_link_status=up";
+
+fn state(fields: &str) -> ServerState {
+    let fields = USUAL
+        .split(' ')
+        .chain(fields.split_whitespace())
+        .map(|field| field.split_once('=').unwrap());
+    ServerState::of(&fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+}
+
+fn found(
+    own: &str,
+    other: &str,
+    role: fn(Server<'_>) -> Role<'_>,
+) -> Vec<(&'static str, Severity)> {
+    let (own, other) = (state(own), state(other));
+    let demands = Demands { replicas: 1, sentinels: 1, limits_writes: false, now: 100 * DAY };
+    let role = role(Server { addr: "a:1", state: &other });
+    let flaws = flaws(Server { addr: "b:1", state: &own }, role, demands);
+    flaws.into_iter().map(|flaw| (flaw.kind, flaw.severity)).collect()
+}
+
+#[test]
+fn a_successor_is_only_refused_for_what_its_primary_would_not_do() {
+    let loss = |kind| vec![(kind, Severity::Loss)];
+    let cache = "maxmemory=9000000 maxmemory_policy=allkeys-lru";
+    let failed = "rdb_last_bgsave_status=err replica-ignore-disk-write-errors=yes";
+    for (own, primary, expected) in [
+        ("", "", vec![]),
+        ("maxmemory=8000000", "", loss("small_server")),
+        ("maxmemory=12000000", "", vec![]),
+        ("maxmemory=8000000", "maxmemory=20000000", loss("small_server")),
+        (cache, cache, vec![]),
+        (
+            cache,
+            "maxmemory=9000000",
+            vec![("small_server", Severity::Loss), ("different_settings", Severity::Warning)],
+        ),
+        // It is not a replica yet, so it has none of the keys.
+        (
+            "master_link_status=down used_memory=1000000 used_memory_dataset=0 maxmemory=8000000",
+            "",
+            loss("small_server"),
+        ),
+        (failed, "", loss("failing_disk")),
+        (failed, failed, vec![]),
+        ("rdb_last_bgsave_status=err", failed, vec![("failing_disk", Severity::Warning)]),
+        ("rdb_last_bgsave_status=err save=", "", vec![]),
+        (
+            "rdb_last_bgsave_status=err redis_version=6.2.0",
+            "rdb_last_bgsave_status=err redis_version=6.2.0",
+            vec![],
+        ),
+    ] {
+        assert_eq!(
+            found(&format!("{LINKED} {own}"), primary, |primary| Role::Replica(Some(primary))),
+            expected,
+            "{own} | {primary}"
+        );
+    }
+}
+
+#[test]
+fn a_peer_needs_what_clients_would_miss() {
+    for (own, other, expected) in [
+        ("", "", None),
+        ("", "notify-keyspace-events=xE", Some("different_settings")),
+        ("notify-keyspace-events=AKE", "notify-keyspace-events=xE", None),
+        ("notify-keyspace-events=AE", "notify-keyspace-events=AEm", Some("different_settings")),
+        ("", "notify-keyspace-events=x", None),
+        ("", "maxmemory=90000000 maxmemory_policy=allkeys-lru", Some("different_settings")),
+        ("", "maxmemory_policy=allkeys-lru", None),
+        ("databases=1", "", Some("different_settings")),
+        ("", "databases=1", None),
+        ("", "keyway_modules=name=search,ver=1", Some("missing_module")),
+        ("keyway_modules=name=search,ver=1", "", None),
+        ("keyway_indexes=[\"a\"]", "keyway_indexes=[\"a\",\"b\"]", Some("missing_index")),
+        ("maxmemory=12000000", "", Some("small_server")),
+    ] {
+        let expected = Vec::from_iter(expected.map(|kind| (kind, Severity::Warning)));
+        assert_eq!(
+            found(own, other, |other| Role::Peer(other, 5_000_000)),
+            expected,
+            "{own} | {other}"
+        );
+    }
+}
+
+#[test]
+fn some_flaws_need_no_comparison() {
+    let certificate =
+        |start: u64, end: u64| format!("keyway_certificate=[{},{}]", start * DAY, end * DAY);
+    let expiring = Some(("expiring_certificate", Severity::Warning));
+    for (own, expected) in [
+        ("pubsub_channels=1 keyway_sentinels=1", None),
+        ("pubsub_channels=1 keyway_sentinels=2", Some(("unknown_sentinel", Severity::Contested))),
+        ("pubsub_channels=0 keyway_sentinels=2", None),
+        ("pubsub_channels=1", Some(("unchecked_server", Severity::Unknown))),
+        ("keyway_sync_delay=", Some(("unchecked_server", Severity::Unknown))),
+        ("cluster_enabled=1", Some(("unusable_server", Severity::Unusable))),
+        (&certificate(0, 115), None),
+        (&certificate(0, 113), expiring),
+        (&certificate(0, 99), expiring),
+        // One that is renewed every few days.
+        (&certificate(98, 102), None),
+    ] {
+        assert_eq!(found(own, "", |_| Role::Primary), Vec::from_iter(expected), "{own}");
+    }
+}

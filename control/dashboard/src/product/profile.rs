@@ -1,0 +1,121 @@
+//! What a server offers its clients: memory, settings and indexes. `fitness.rs` compares them.
+
+use std::collections::BTreeSet;
+
+use net::migrate::ServerMemory;
+use net::tls::Validity;
+
+use super::server_state::{ServerInfo, version};
+
+/// The settings that are fields under their own names.
+pub(crate) const COMPARED_SETTINGS: [&str; 3] = [EVENTS, DATABASES, VALUE_LIMIT];
+pub(crate) const DISK_SETTINGS: [&str; 3] = [SAVE_POINTS, STOPS_WRITES, IGNORES_DISK];
+
+const EVENTS: &str = "notify-keyspace-events";
+const DATABASES: &str = "databases";
+const VALUE_LIMIT: &str = "proto-max-bulk-len";
+const SAVE_POINTS: &str = "save";
+const STOPS_WRITES: &str = "stop-writes-on-bgsave-error";
+pub(crate) const IGNORES_DISK: &str = "replica-ignore-disk-write-errors";
+
+/// The field for the number of Sentinels that watch a server. It is missing if the server does not tell.
+pub(crate) const SENTINELS_FIELD: &str = "keyway_sentinels";
+
+/// The field for the names of its search indexes, as a JSON array.
+pub(crate) const INDEXES_FIELD: &str = "keyway_indexes";
+
+/// The field for the beginning and the end of its certificate, as a JSON array.
+pub(crate) const CERTIFICATE_FIELD: &str = "keyway_certificate";
+
+/// The classes of events that `A` stands for in all versions.
+const ALL_CLASSES: &str = "g$lshzxe";
+
+/// Whether a server can write its files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Disk {
+    /// It can, or accepts writes anyway.
+    Harmless,
+    /// As a primary, it refuses writes.
+    Failing,
+    /// As a replica, it also aborts at the next write. Since Redis 7.0.
+    Fatal,
+}
+
+/// The part of a server's state that does not concern its replication.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Profile {
+    pub(crate) is_proxy: bool,
+    pub(crate) is_cluster_node: bool,
+    pub(crate) memory: ServerMemory,
+    /// The part of the memory that has keys and values.
+    pub(crate) dataset: u64,
+    pub(crate) policy: String,
+    /// These three are `None` if it refuses CONFIG.
+    pub(crate) events: Option<String>,
+    pub(crate) databases: Option<u64>,
+    pub(crate) value_bytes_max: Option<u64>,
+    pub(crate) indexes: BTreeSet<String>,
+    pub(crate) sentinels: Option<u64>,
+    pub(crate) disk: Disk,
+    pub(crate) certificate: Option<Validity>,
+}
+
+impl Profile {
+    pub(crate) fn of(info: &ServerInfo) -> Self {
+        let text = |name: &str| info.get(name).map(String::as_str);
+        let number = |name: &str| text(name)?.parse::<u64>().ok();
+        let memory = ServerMemory::of(text);
+        let certificate = text(CERTIFICATE_FIELD).and_then(|json| serde_json::from_str(json).ok());
+        Self {
+            is_proxy: info.contains_key(net::client::PROXY_FIELD),
+            is_cluster_node: text("cluster_enabled") == Some("1"),
+            memory,
+            dataset: number("used_memory_dataset").unwrap_or(memory.used),
+            policy: text("maxmemory_policy").unwrap_or_default().to_owned(),
+            events: info.get(EVENTS).cloned(),
+            databases: number(DATABASES),
+            value_bytes_max: number(VALUE_LIMIT),
+            indexes: text(INDEXES_FIELD)
+                .and_then(|json| serde_json::from_str(json).ok())
+                .unwrap_or_default(),
+            // Each Sentinel subscribes to a channel.
+            sentinels: if has_channels(info) { number(SENTINELS_FIELD) } else { Some(0) },
+            disk: disk(info),
+            certificate: certificate.map(|(start, end)| Validity { start, end }),
+        }
+    }
+
+    /// Whether it publishes every kind of event that another server does.
+    pub(crate) fn has_events_of(&self, other: &Self) -> bool {
+        let Some((own, other)) = self.events.as_ref().zip(other.events.as_ref()) else {
+            return true;
+        };
+        let has = |flag| own.contains(flag) || (own.contains('A') && !"KEmnoc".contains(flag));
+        // Without K or E, nothing is published.
+        !other.contains(['K', 'E']) || other.replace('A', ALL_CLASSES).chars().all(has)
+    }
+}
+
+/// Whether any client has subscribed to a channel.
+pub(crate) fn has_channels(info: &ServerInfo) -> bool {
+    info.get("pubsub_channels").is_some_and(|count| count != "0")
+}
+
+/// Whether its last snapshot, or the last write to its append-only file, has failed.
+pub(crate) fn has_disk_error(info: &ServerInfo) -> bool {
+    ["rdb_last_bgsave_status", "aof_last_write_status"]
+        .iter()
+        .any(|name| info.get(*name).is_some_and(|status| status == "err"))
+}
+
+/// A setting that is unknown has its default.
+fn disk(info: &ServerInfo) -> Disk {
+    let is = |name: &str, value: &str| info.get(name).is_some_and(|found| found == value);
+    let stops_for_snapshots =
+        is("rdb_last_bgsave_status", "err") && !is(STOPS_WRITES, "no") && !is(SAVE_POINTS, "");
+    if !(stops_for_snapshots || (is("aof_last_write_status", "err") && is("aof_enabled", "1"))) {
+        return Disk::Harmless;
+    }
+    let aborts = version(info, "redis_version") >= Some((7, 0)) && !is(IGNORES_DISK, "yes");
+    if aborts { Disk::Fatal } else { Disk::Failing }
+}
