@@ -186,6 +186,12 @@ impl Product {
 
     /// Refuses an operation that has to wait.
     pub(crate) fn admit(&self, operation: Operation) -> Result<(), Refusal> {
+        #[cfg(feature = "sim")]
+        if matches!(operation, Operation::GroupChange(_) | Operation::PlannedPromotion(_))
+            && crate::sim::has_defect(crate::sim::Defect::ConcurrentPromotions)
+        {
+            return Ok(());
+        }
         let obstacle =
             self.activities().into_iter().find(|activity| operation.waits_for(*activity, self));
         obstacle.map_or(Ok(()), |activity| Err(Refusal::Busy(activity)))

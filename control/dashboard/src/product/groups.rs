@@ -190,10 +190,7 @@ impl Product {
     /// A group without a promotion.
     pub(crate) fn idle_group(&self, id: u16) -> Result<&Group, Refusal> {
         let group = self.existing_group(id)?;
-        #[cfg(feature = "sim")]
-        if crate::sim::has_defect(crate::sim::Defect::ConcurrentPromotions) {
-            return Ok(group);
-        }
+
         // INVARIANT F-5.
         self.admit(Operation::GroupChange(id)).map(|()| group)
     }
