@@ -219,7 +219,7 @@ pub(crate) async fn execute(
 ) -> Result<OrderResult, DashboardError> {
     match order {
         Order::AddProxy { addr, is_new } => {
-            add_proxy(control, members, &addr, is_new, consent).await?
+            add_proxy(control, members, &addr, is_new, consent).await?;
         }
         Order::ReinitProxy { token } => {
             let proxy = known_proxy(control, &token)?;
@@ -227,7 +227,7 @@ pub(crate) async fn execute(
         }
         Order::DrainProxy { token } => drain_proxy(control, &token).await?,
         Order::RemoveProxy { token, is_forced } => {
-            remove_proxy(control, members, &token, is_forced).await?
+            remove_proxy(control, members, &token, is_forced).await?;
         }
         Order::SignOffProxy { addr } => departures::sign_off(control, members, &addr).await?,
         Order::Backup => return Ok(OrderResult::Text(backups::write(control)?)),
