@@ -18,7 +18,7 @@ use crate::control::guard::Consent;
 use crate::control::primaries::CheckedPrimaries;
 use crate::error::DashboardError;
 use crate::order::{Order, OrderResult};
-use crate::product::{Operation, Product, Refusal, slot_set};
+use crate::product::{LATER, Operation, Product, Refusal, slot_set};
 
 /// `None`: the order has another subject.
 pub(crate) async fn execute(
@@ -44,7 +44,8 @@ pub(crate) async fn execute(
 fn layout_of(control: &Control, product: &Product) -> Result<KeyLayout, Refusal> {
     product.admit(Operation::KeyStep)?;
     if product.slots().iter().any(|slot| slot.group_id == 0) {
-        return Err(Refusal::new("some slots have no group: assign them first"));
+        // With this ending, the command line waits for them.
+        return Err(Refusal::new(format!("some slots have no group: {LATER}")));
     }
     let group = |id: u16| {
         let slots =

@@ -131,7 +131,7 @@ impl<'a> Client<'a> {
             };
             match is_unconfirmed {
                 true => RequestError::Unconfirmed(text),
-                // A dashboard of 0.3.0 sets no mark.
+                // A dashboard of 0.3.0 sets no mark, and offline slots have none.
 false if is_busy || text.ends_with(dashboard::product::LATER) => RequestError::Busy(text),
 false => RequestError::new(&error, text, is_change),
             }
