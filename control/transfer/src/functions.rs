@@ -24,6 +24,9 @@ const PASSES_MAX: usize = 3;
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(10);
 const CHANGE_PAUSE: Duration = Duration::from_millis(20);
 
+/// The library by which an import marks its groups (`import/mark.rs`). It is neither copied nor compared.
+pub(crate) const MARK: &str = "keyway_import";
+
 /// Each with its name and its code.
 pub(crate) type Libraries = BTreeSet<(String, Vec<u8>)>;
 
@@ -99,12 +102,7 @@ pub(crate) async fn libraries(
     server: &mut ServerConn,
     log: &Logger,
 ) -> Result<Option<Libraries>, ServerError> {
-    let request: &[&[u8]] = &[b"FUNCTION", b"LIST", b"WITHCODE"];
-    let answer = server.ask(request, ANSWER_TIMEOUT).await?;
-    let is_temporary = |reply: &&str| reply.starts_with("BUSY") || reply.starts_with("LOADING");
-    if let Some(reply) = answer.as_error().filter(is_temporary) {
-        return Err(server.refused(request, reply));
-    }
+    let answer = list(server, &[b"FUNCTION", b"LIST", b"WITHCODE"]).await?;
     if let Some(reply) = answer.as_error().filter(|reply| reply.starts_with("NOPERM")) {
         warn!(log, "cannot list functions: permit FUNCTION, or copy them to the target yourself";
             "server" => %server.addr(), "error" => reply);
@@ -115,9 +113,19 @@ pub(crate) async fn libraries(
             fields.iter().find_map(|[name, value]| (name.as_str() == Some(wanted)).then_some(value))
         };
         Some((
-            field("library_name")?.as_str()?.to_owned(),
+            field("library_name")?.as_str().filter(|name| *name != MARK)?.to_owned(),
             field("library_code")?.as_bytes()?.to_vec(),
         ))
     };
     Ok(answer.as_array().map(|all| all.iter().filter_map(library).collect()))
+}
+
+/// Fails if the server only refuses the request for the moment.
+pub(crate) async fn list(server: &mut ServerConn, request: &[&[u8]]) -> Result<Value, ServerError> {
+    let answer = server.ask(request, ANSWER_TIMEOUT).await?;
+    let is_temporary = |reply: &&str| reply.starts_with("BUSY") || reply.starts_with("LOADING");
+    match answer.as_error().filter(is_temporary) {
+        Some(reply) => Err(server.refused(request, reply)),
+        None => Ok(answer),
+    }
 }

@@ -9,6 +9,7 @@
 //! | file         | content                                                       |
 //! |--------------|---------------------------------------------------------------|
 //! | `origins.rs` | finds the primaries behind the given addresses; `cluster.rs`  |
+//! | `mark.rs`    | shows on the groups that their keys belong to the import      |
 //! | `verify.rs`  | compares all keys; finds keys that two sources have           |
 //! | `finish.rs`  | takes the last changes if the sources have stopped changing   |
 //!
@@ -19,6 +20,7 @@
 
 mod cluster;
 mod finish;
+mod mark;
 mod origins;
 mod verify;
 

@@ -52,13 +52,33 @@ impl Plain {
         let dashboard = KeywayDashboard::in_directory(dir.path());
         dashboard.wait_product("it leads", DEADLINE, |_| true);
         dashboard.add_servers(&Vec::from_iter(servers.iter().map(RedisServer::addr)));
-        let proxy =
-            KeywayProxy::options().argument(&format!("--dashboard={}", dashboard.addr())).start();
+        let proxy = proxy_of(&dashboard);
         wait_until("the proxy serves", DEADLINE, || {
             let reply = RawClient::try_connect(proxy.addr())?.try_command(&["GET", "a"])?;
             (reply[0] == b'$').then_some(()).ok_or(std::io::Error::other("it is offline"))
         });
         Self { proxy, dashboard, servers, dir }
+    }
+
+    /// A copy of the store.
+    fn copy_store(&self) -> TempDir {
+        let copy = TempDir::new().unwrap();
+        let status =
+            Command::new("cp").arg("-a").arg(self.dir.path().join(".")).arg(copy.path()).status();
+        assert!(status.unwrap().success());
+        copy
+    }
+
+    /// Replaces the dashboard by one with this store, and the proxy by one that knows nothing later.
+    fn restart_with(&mut self, store: TempDir) {
+        self.proxy.kill();
+        self.dashboard.kill();
+        self.dashboard = KeywayDashboard::in_directory(store.path());
+        self.dir = store;
+        let old =
+            wait_until("it leads", DEADLINE, || self.dashboard.product())["proxies"][0].take();
+        self.expect(&format!("proxies remove {} --force", old["admin_addr"].as_str().unwrap()), "");
+        self.proxy = proxy_of(&self.dashboard);
     }
 
     fn command(&self, line: &str) -> Command {
@@ -126,6 +146,10 @@ impl Plain {
         };
         self.servers.iter().map(count).sum()
     }
+}
+
+fn proxy_of(dashboard: &KeywayDashboard) -> KeywayProxy {
+    KeywayProxy::options().argument(&format!("--dashboard={}", dashboard.addr())).start()
 }
 
 /// Families of keys that get all write commands. The first one has large values.

@@ -258,7 +258,7 @@ fn the_product_has_only_the_libraries_of_the_source() {
     send(&source, "MULTI;FUNCTION DELETE first;FLUSHALL;EXEC");
     product.wait_following(2);
     product.expect("import verify", "0 keys are equal");
-    assert_eq!(libraries(), "*0\r\n");
+    assert!(libraries().starts_with("*1\r\n") && libraries().contains("keyway_import"));
     load(&product.servers[0], "extra");
     product.refuse("import verify", "library `extra` is only in the product");
     product.expect("import cancel --yes", "is cancelled");
@@ -280,4 +280,37 @@ fn the_end_is_only_reported_when_the_proxies_accept_writes() {
         .dashboard
         .wait_product("the end is reported", DEADLINE, |report| report["import"].is_null());
     assert_eq!(product.reply("SET a 1"), "+OK\r\n");
+}
+
+#[test]
+fn a_store_from_the_time_of_an_import_deletes_no_later_key() {
+    note_fault();
+    let (source, mut product) = (source().start(), product());
+    send(&source, "DEBUG POPULATE 100;CONFIG SET repl-diskless-sync-delay 600");
+    let start = format!("import start {}", source.addr());
+    product.expect(&start, "clients: get LOADING");
+    let loading = product.copy_store();
+    send(&source, "CONFIG SET repl-diskless-sync-delay 0");
+    product.wait_following(1);
+    let following = product.copy_store();
+    product.expect("import finish", "accepts writes");
+    assert_eq!(product.reply("SET later 1"), "+OK\r\n");
+    let wait_held = |product: &Plain| {
+        product.dashboard.wait_product("the import stops", DEADLINE, |report| {
+            report["problems"].to_string().contains("keys without the mark of a running import")
+        });
+        product.refuse(&start, "clients may have written them");
+    };
+
+    product.restart_with(loading);
+    wait_held(&product);
+    product.expect("import finish --force", "open for writes");
+    product.wait_reply("INCR later", ":2");
+    assert_eq!(product.keys(), 101);
+
+    product.restart_with(following);
+    wait_held(&product);
+    product.expect(&format!("{start} --yes --wait"), "all keys are copied");
+    product.wait_following(1);
+    assert_eq!(product.keys(), 100);
 }

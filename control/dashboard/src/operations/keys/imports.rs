@@ -27,7 +27,7 @@ use routing::durability::ClientAccess;
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::sync::{Mutex, MutexGuard, watch};
 use tokio::time::{Instant, timeout};
-use transfer::{ImportSource, ImportTargets, Origins, SourceNotes, TransferError};
+use transfer::{ImportSource, ImportTargets, Origins, Side, SourceNotes, TransferError};
 
 use super::{CheckedLayout, check_layout};
 use crate::clients::store::Document;
@@ -54,6 +54,19 @@ struct ImportRecord {
     allows_unfollowed: bool,
     /// The last import has ended with its keys.
     is_finished: bool,
+    /// The groups get marks. Earlier versions have set none.
+    has_marks: bool,
+}
+
+/// What a leader knows about the keys that it would delete (INVARIANT D-16).
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum KeyOwner {
+    /// The store may be older than they are.
+    #[default]
+    Unknown,
+    Import,
+    /// Some have no mark.
+    Clients,
 }
 
 /// The next leader has to log in to the sources.
@@ -83,6 +96,7 @@ struct Wishes {
 #[derive(Default)]
 pub(crate) struct Imports {
     record: RefCell<ImportRecord>,
+    owner: Cell<KeyOwner>,
     report: RefCell<ImportReport>,
     /// The last report, while proxies get more access than it has.
     frozen_report: RefCell<Weak<Option<ImportReport>>>,
@@ -246,6 +260,7 @@ impl Imports {
             sources,
             allows_unfollowed: consent == Consent::Given,
             is_finished: false,
+            has_marks: true,
         };
         let given = record.parsed(control)?;
         if let Some(report) = self.report(control) {
@@ -287,6 +302,7 @@ impl Imports {
             return Err(error);
         }
         record.sources.iter_mut().zip(origins.notes).for_each(|(source, notes)| source.1 = notes);
+        self.owner.set(KeyOwner::Import);
         self.report.replace(ImportReport { sources: feeds, ..ImportReport::default() });
         self.store(control, record).await?;
         self.wishes.send_modify(|_| {});
@@ -306,15 +322,28 @@ impl Imports {
         }
         if report.error.is_some() && (report.phase == ImportPhase::Connecting || report.is_cut) {
             let has_restarts = self.record.borrow().sources.iter().any(|it| it.1.has_restarts());
-            let risk = "a source has restarted, and its keys would replace those of the product";
-            guard::check(consent, (has_restarts && report.serves_reads).then(|| risk.to_owned()))?;
+            let is_unmarked = self.owner.get() == KeyOwner::Clients;
+            let risk = match () {
+                () if is_unmarked => Some(
+                    "the keys of the product would be deleted, and clients may have written them",
+                ),
+                () if has_restarts && report.serves_reads => {
+                    Some("a source has restarted, and its keys would replace those of the product")
+                }
+                () => None,
+            };
+            guard::check(consent, risk.map(str::to_owned))?;
             let _turn = self.stop().await;
+            if is_unmarked {
+                self.owner.set(KeyOwner::Import);
+            }
             let mut old = self.record.borrow().clone();
             running(control, self)?;
             if has_restarts {
                 old.sources.iter_mut().for_each(|(_, notes)| notes.accept_restarts());
             }
             record.allows_unfollowed |= old.allows_unfollowed;
+            record.has_marks = old.has_marks;
             record.sources.iter_mut().zip(old.sources).for_each(|(new, old)| new.1 = old.1);
             self.store(control, record).await?;
             let mut report = self.report.borrow_mut();
@@ -361,7 +390,9 @@ impl Imports {
                 ));
             }
         }
-        let check_complete = || match running(control, self)?.serves_reads {
+        let check_complete = || match running(control, self)?.serves_reads
+            || self.owner.get() == KeyOwner::Clients
+        {
             true => Ok(()),
             false => Err(Refusal::new(
                 "the product has only a part of the keys: wait for the copy, or cancel the import",
@@ -370,8 +401,7 @@ impl Imports {
         check_complete()?;
         let _turn = self.stop().await;
         check_complete()?;
-        CheckedLayout::of(control).await?.connect().await.map_err(of_server)?;
-        self.open(control, true).await?;
+        self.open(&CheckedLayout::of(control).await?, control, true).await?;
         Ok(OrderResult::Text(
             "the product is open for writes, without the last changes of the sources".to_owned(),
         ))
@@ -397,12 +427,22 @@ impl Imports {
         close(control, &checked.layout).await?;
         self.store(control, ImportRecord::default()).await?;
         targets.clear(&context).await.map_err(of_server)?;
-        check_layout(control, &checked.layout)?;
-        self.open(control, false).await.map(|()| OrderResult::Done)
+        self.open(&checked, control, false).await.map(|()| OrderResult::Done)
     }
 
     /// Also removes the passwords of the sources from the store.
-    async fn open(&self, control: &Control, is_finished: bool) -> Result<(), DashboardError> {
+    async fn open(
+        &self,
+        checked: &CheckedLayout<'_>,
+        control: &Control,
+        is_finished: bool,
+    ) -> Result<(), DashboardError> {
+        // INVARIANT D-14, D-16.
+        let mut targets = checked.connect().await.map_err(of_server)?;
+        control.confirm_term().await?;
+        let replicas = |group| control.awaited_replicas(group, Side::Target);
+        targets.unmark(&checked.primaries.context(), replicas).await.map_err(of_server)?;
+        check_layout(control, &checked.layout)?;
         let _frozen = self.freeze_report(control);
         control.change(|_| Ok(vec![ProductChange::Access(ClientAccess::Open)])).await?;
         let record = ImportRecord { is_finished, ..ImportRecord::default() };

@@ -19,11 +19,11 @@ use transfer::{
     TransferObserver,
 };
 
-use super::{ImportRecord, Imports, Task, close, set_access};
+use super::{ImportRecord, Imports, KeyOwner, Task, close, set_access};
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
-use crate::operations::keys::{CheckedLayout, check_layout};
+use crate::operations::keys::CheckedLayout;
 
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
@@ -173,6 +173,21 @@ impl Imports {
         }
     }
 
+    /// Fails unless the groups show that the import is still running (INVARIANT D-16).
+    async fn check_marks(&self, checked: &CheckedLayout<'_>) -> Result<(), TransferError> {
+        let Some(addr) = checked.connect().await?.unmarked_keys().await? else {
+            self.owner.set(KeyOwner::Import);
+            return Ok(());
+        };
+        self.owner.set(KeyOwner::Clients);
+        Err(TransferError::Unfit {
+            text: format!(
+                "{addr} has keys without the mark of a running import, which may have ended since this state was stored. \
+                 `import finish --force` keeps all keys and opens the product; `import start --yes` deletes them and copies the sources again"
+            ),
+        })
+    }
+
     fn note_failure(&self, control: &Control, error: &TransferError, has_begun: bool) {
         let (mut report, text) = (self.report.borrow_mut(), error.to_string());
         if report.error.as_ref() != Some(&text) {
@@ -234,6 +249,9 @@ impl Attempt<'_> {
         let checked = &CheckedLayout::of(control).await?;
         let context = checked.primaries.context();
         let mut record = imports.record.borrow().clone();
+        if record.has_marks && imports.owner.get() != KeyOwner::Import {
+            self.step(checked, imports.check_marks(checked)).await?;
+        }
         let mut given = record.parsed(control).map_err(DashboardError::from)?;
         let origins = self.step(checked, Origins::find(&given, &context)).await?;
         let mut noted = record.clone();
@@ -254,9 +272,9 @@ impl Attempt<'_> {
                     text: format!("{risk}. Then repeat `import start` with --yes"),
                 });
             }
-            import.check_duplicates().await.map(|()| import)
+            import.check_duplicates().await.map(|()| (import, targets))
         };
-        let mut import = self.step(checked, prepared).await?;
+        let (mut import, mut targets) = self.step(checked, prepared).await?;
         // INVARIANT D-14.
         close(control, &checked.layout).await?;
         for ((stored, source), notes) in
@@ -264,7 +282,9 @@ impl Attempt<'_> {
         {
             (stored.1, source.notes) = (notes.clone(), notes.clone());
         }
-        imports.store(control, record).await?;
+        self.step(checked, targets.mark()).await?;
+        imports.owner.set(KeyOwner::Import);
+        imports.store(control, ImportRecord { has_marks: true, ..record }).await?;
         self.has_begun = true;
         imports.enter(ImportPhase::Copying);
         imports.lags_ms.replace(vec![0; import.feeds().len()]);
@@ -366,8 +386,7 @@ impl Attempt<'_> {
             return Ok(false);
         }
         self.step(checked, import.check_targets()).await?;
-        check_layout(control, &checked.layout).map_err(DashboardError::from)?;
-        let opened = imports.open(control, true).await;
+        let opened = imports.open(checked, control, true).await;
         if control.read(|product| product.access().is_open()) {
             control
                 .note(
