@@ -30,11 +30,18 @@ enum Mode {
     Cut,
 }
 
+/// Sees the requests that pass a gate.
+pub trait Watch: std::fmt::Debug + Send + Sync {
+    /// Gets the next bytes of a client. They wait until it returns.
+    fn see(&self, request: &[u8]);
+}
+
 /// State shared by the threads.
 #[derive(Debug)]
 struct Shared {
     state: Mutex<State>,
     changed: Condvar,
+    watch: Option<Arc<dyn Watch>>,
 }
 
 #[derive(Debug)]
@@ -64,8 +71,18 @@ impl Gate {
     /// When no port is free.
     #[must_use]
     pub fn before(server: SocketAddr) -> Self {
+        Self::start(server, None)
+    }
+
+    /// The same with somebody who sees the requests.
+    #[must_use]
+    pub fn watched(server: SocketAddr, watch: Arc<dyn Watch>) -> Self {
+        Self::start(server, Some(watch))
+    }
+
+    fn start(server: SocketAddr, watch: Option<Arc<dyn Watch>>) -> Self {
         let state = State { mode: Mode::Passing, server, streams: Vec::new(), trigger: None };
-        let shared = Shared { state: Mutex::new(state), changed: Condvar::new() };
+        let shared = Shared { state: Mutex::new(state), changed: Condvar::new(), watch };
         let shared = Arc::new(shared);
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         let listener =
@@ -223,6 +240,7 @@ fn join(client: TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
         let may_reply = |_: &[u8]| shared.may_pass(is_held.load(Ordering::SeqCst));
         let back = scope.spawn(move || carry(server, client, may_reply));
         carry(from_client, to_server, |request| {
+            shared.watch.iter().for_each(|watch| watch.see(request));
             is_held.fetch_or(shared.is_trigger(request), Ordering::SeqCst);
             shared.may_pass(false)
         });

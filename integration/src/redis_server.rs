@@ -12,11 +12,13 @@
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::certificates::PemFiles;
+use crate::gate::{Gate, Watch};
 use crate::network::Host;
 use crate::ports::free_port;
 use crate::process::Process;
@@ -33,6 +35,7 @@ pub struct RedisServer {
     options: RedisOptions,
     dir: TempDir,
     process: Process,
+    gate: Option<Gate>,
 }
 
 /// The options of a server.
@@ -45,6 +48,7 @@ pub struct RedisOptions {
     is_replica: bool,
     file: Option<PathBuf>,
     tls: Option<PemFiles>,
+    watch: Option<Arc<dyn Watch>>,
 }
 
 impl RedisOptions {
@@ -112,6 +116,13 @@ impl RedisOptions {
         self
     }
 
+    /// Gives the server the address of a gate. Only [`RedisServer::client`] bypasses it.
+    #[must_use]
+    pub fn watched(mut self, watch: Arc<dyn Watch>) -> Self {
+        self.watch = Some(watch);
+        self
+    }
+
     /// Requires a password from clients.
     #[must_use]
     pub fn password(mut self, password: &str) -> Self {
@@ -151,10 +162,15 @@ impl RedisOptions {
     /// # Panics
     /// When `redis-server` is missing or does not start.
     #[must_use]
-    pub fn start(self) -> RedisServer {
+    pub fn start(mut self) -> RedisServer {
         let dir = TempDir::new().unwrap_or_else(|error| panic!("make a folder: {error}"));
         let port = free_port();
-        let server = RedisServer { port, process: launch(&self, &dir, port), options: self, dir };
+        let gate = self.watch.take().map(|watch| Gate::watched(self.host.addr(port), watch));
+        if let Some(gate) = &gate {
+            self = self.option("replica-announce-port", &gate.addr().port().to_string());
+        }
+        let server =
+            RedisServer { port, process: launch(&self, &dir, port), options: self, dir, gate };
         server.wait_in_sync();
         server
     }
@@ -179,7 +195,7 @@ impl RedisServer {
     /// Returns the address of the server.
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
-        self.options.host.addr(self.port)
+        self.gate.as_ref().map_or(self.options.host.addr(self.port), Gate::addr)
     }
 
     /// Returns its files, if its port has TLS.
@@ -240,6 +256,7 @@ impl RedisServer {
     /// Kills the server with SIGKILL.
     pub fn kill(&mut self) {
         self.process.kill();
+        self.gate.iter_mut().for_each(Gate::cut);
     }
 
     /// Restarts the killed server with the same port, the same options, and the persisted data, if
@@ -248,12 +265,14 @@ impl RedisServer {
     /// # Panics
     /// When it does not start.
     pub fn restart(&mut self) {
-        self.process.kill();
+        self.kill();
         // A child that saves a snapshot has the listener for a moment.
         wait_until("the port is closed", DEADLINE, || {
-            RawClient::try_connect(self.addr()).map_or(Ok(()), |_| Err("it is open"))
+            RawClient::try_connect(self.options.host.addr(self.port))
+                .map_or(Ok(()), |_| Err("it is open"))
         });
         self.process = launch(&self.options, &self.dir, self.port);
+        self.gate.iter_mut().for_each(Gate::pass);
         self.wait_in_sync();
     }
 

@@ -19,7 +19,7 @@ use crate::operator::QUARTER;
 use crate::plan::Round;
 use crate::round::OLD_DATABASE;
 use crate::site::{Coordinator, Site, UNANSWERED_POPS, Victim};
-pub(crate) use operations::TAG_OF_NEW_RULES;
+pub(crate) use operations::{NEW_RULES, TAG_OF_NEW_RULES};
 
 /// The name of each event, its weight, and what begins it.
 pub(crate) const EVENTS: &[(&str, usize, Begin)] = &[
@@ -114,11 +114,12 @@ pub(crate) struct Scene<'a> {
     pub(crate) harms: Vec<(Victim, Harm)>,
     pub(crate) unanswered_proxy: Option<usize>,
     pub(crate) faults_since: Option<SystemTime>,
+    pub(crate) repaired_at: SystemTime,
+    pub(crate) leader: usize,
     random: Random,
     machine: usize,
     replica: usize,
     proxy: usize,
-    leader: usize,
     member: usize,
     repairs: Vec<Repair>,
     /// The commands that run in the background.
@@ -158,6 +159,7 @@ impl<'a> Scene<'a> {
             harms: Vec::new(),
             unanswered_proxy: None,
             faults_since: None,
+            repaired_at: SystemTime::now(),
             random,
             saving: None,
             site,
@@ -166,6 +168,16 @@ impl<'a> Scene<'a> {
             group,
             primaries,
         }
+    }
+
+    /// Replaces what was drawn. The site has its first primaries, and one replica for each.
+    pub(crate) fn aim(&mut self, group: usize, proxy: usize, moved: (Range<usize>, usize)) {
+        self.group = group;
+        self.replica = self.primaries[group] + 1;
+        self.other_primary = self.round.rows.has("promotion").then_some(self.replica);
+        self.proxy = proxy;
+        self.leader = self.site.leader().unwrap();
+        self.moved = moved;
     }
 
     pub(crate) fn begin(&mut self, event: &str) {
@@ -182,6 +194,7 @@ impl<'a> Scene<'a> {
             repair(self.site);
         }
         self.site.down.clear();
+        self.repaired_at = SystemTime::now();
         self.site.note("no fault is left");
     }
 

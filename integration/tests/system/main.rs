@@ -17,6 +17,7 @@
 //! | `round.rs`    | one round, and the rules that it has to meet                |                      |
 //! | `keys.rs`     | the import with which a site may begin, and backups         |                      |
 //! | `forms.rs`    | a copy replays each of these commands, between all versions |                      |
+//! | `interruptions.rs` | each operation meets each fault at each step           | an operation         |
 //!
 //! `partial_failures.rs` and `production.rs` are scripted tests of three machines.
 //! docs/internals/testing.md has the rules and the variables.
@@ -28,6 +29,7 @@ mod commands;
 mod events;
 mod findings;
 mod forms;
+mod interruptions;
 mod judge;
 mod keys;
 mod operator;
@@ -183,8 +185,13 @@ fn drawn_seeds_pass() {
         for _ in 0..variable("KEYWAY_SYSTEM_SITES").unwrap_or(SITES_AT_ONCE) {
             scope.spawn(|| {
                 while let Some(plan) = end.remaining().and_then(|_| next()) {
-                    let has_passed = run_apart(plan.seed);
-                    results.lock().unwrap().push((plan.seed, has_passed));
+                    let log =
+                        run_apart("drawn_seeds_pass", "KEYWAY_SYSTEM_SEED", &plan.seed.to_string());
+                    if let Some(log) = &log {
+                        let failovers = log.matches("event: \"failover of").count();
+                        eprintln!("seed {} has passed, with {failovers} failovers", plan.seed);
+                    }
+                    results.lock().unwrap().push((plan.seed, log.is_some()));
                 }
             });
         }
@@ -201,24 +208,18 @@ fn drawn_seeds_pass() {
     assert!(!results.is_empty() && failed.is_empty(), "repeat with `just system SEED`: {failed:?}");
 }
 
-/// Runs a seed in a process of its own, which keeps its output together and frees its ports. True if it passes.
-fn run_apart(seed: u64) -> bool {
+/// Runs a test for one value of a variable in a process of its own, which keeps its output together and frees its ports.
+/// Returns that output if it passes.
+fn run_apart(test: &str, name: &str, value: &str) -> Option<String> {
     let mut command = std::process::Command::new(std::env::current_exe().unwrap());
-    command
-        .args(["--exact", "drawn_seeds_pass", "--nocapture"])
-        .env("KEYWAY_SYSTEM_SEED", seed.to_string());
-    let output = command.output().unwrap();
+    let output = command.args(["--exact", test, "--nocapture"]).env(name, value).output().unwrap();
+    let log = String::from_utf8_lossy(&output.stderr).into_owned();
     if let Some(dir) = variable::<std::path::PathBuf>("KEYWAY_SYSTEM_LOGS") {
-        std::fs::create_dir_all(&dir)
-            .and_then(|()| std::fs::write(dir.join(format!("{seed}.log")), &output.stderr))
-            .unwrap();
+        let file = dir.join(value.replace('/', "_") + ".log");
+        std::fs::create_dir_all(&dir).and_then(|()| std::fs::write(file, &log)).unwrap();
     }
-    match output.status.success() {
-        true => eprintln!(
-            "seed {seed} has passed, with {} failovers",
-            String::from_utf8_lossy(&output.stderr).matches("event: \"failover of").count()
-        ),
-        false => eprintln!("seed {seed} has FAILED\n{}", String::from_utf8_lossy(&output.stderr)),
+    if !output.status.success() {
+        eprintln!("{name}={value} has FAILED\n{log}");
     }
-    output.status.success()
+    output.status.success().then_some(log)
 }

@@ -5,11 +5,13 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 
 use integration::random::Random;
 
 use crate::clients::CLIENTS;
 use crate::events::EVENTS;
+use crate::interruptions::Steps;
 
 /// A site has one row of each line. A repeated row is more likely.
 const SITE: &[&str] = &[
@@ -88,7 +90,8 @@ const IMPOSSIBLE: &[&str] = &[
     "servers=upgrading primary:wipe|machine:power|machine:deaf-replaced|events=4",
     // MIGRATE needs equal versions, and leaves the only copy of a key on its target.
     "method=migrate servers=mixed|servers=upgrading|persistence=none|persistence=snapshot|memory=evicting",
-    "method=migrate move|apply primary:wipe|dashboard:wipe|replica:flush",
+    "method=migrate move|apply dashboard:wipe|replica:flush",
+    "method=migrate move|apply primary:wipe durability=off",
     "store=own backup",
     // An import refuses the first three, and its sources are lost with the store.
     "import= events=interrupted|link:|machine:|apply|move|placement|backup|dashboard:wipe|refusal:|replica:flush|events=4|memory=evicting",
@@ -226,6 +229,8 @@ pub(crate) struct Plan {
     pub(crate) site: Rows,
     pub(crate) import: Option<Round>,
     pub(crate) rounds: Vec<Round>,
+    /// Puts gates before the store, the servers and a proxy.
+    pub(crate) steps: Option<Arc<Steps>>,
 }
 
 impl Plan {
@@ -237,7 +242,13 @@ impl Plan {
         let has_import = random.below(3) == 0
             && !site.has("store=own")
             && rows.add(random.pick::<&str>(&IMPORTS));
-        Self { seed, site, import: has_import.then(|| Round::draw(&rows, &mut random)), rounds }
+        Self {
+            seed,
+            site,
+            import: has_import.then(|| Round::draw(&rows, &mut random)),
+            rounds,
+            steps: None,
+        }
     }
 
     /// One round with these rows, and otherwise the first possible row of each line. The events keep their order.
@@ -265,6 +276,7 @@ impl Plan {
             site,
             import: round.take_if(|round| round.rows.has("import=")),
             rounds: Vec::from_iter(round),
+            steps: None,
         }
     }
 

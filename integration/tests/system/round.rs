@@ -78,32 +78,66 @@ pub(crate) fn run(site: &mut Site, round: &Round, number: usize) -> ControlFlow<
             server.client().text(&["SAVE"]).strip_prefix('+').map(drop).ok_or(())
         });
     }
+    let (mut survivors, mut backup) = (BTreeSet::new(), None);
+    let is_first_failover = product(site)["failovers"][0].is_null();
+    let findings = play(
+        site,
+        round,
+        |scene| {
+            let doomed = Some(scene.group).filter(|_| has_no_guard(&round.rows));
+            round.events.iter().for_each(|event| scene.begin(event));
+            if round.rows.has("primary:kill|primary:wipe") {
+                survivors = sample_of_old_keys(scene.site, doomed);
+            }
+            if round.has_fault() {
+                watch(scene, is_first_failover);
+                check_availability(scene, is_first_failover);
+            }
+            scene.repair();
+        },
+        |scene| backup = scene.finish_backup(),
+    );
+    let destroyed = survivors.difference(&sample_of_old_keys(site, None)).count();
+    let allowed = if round.rows.has("move|apply") { BATCH_SAMPLE_MAX } else { 0 };
+    assert!(
+        destroyed <= allowed,
+        "Y-2: {destroyed} of {} sampled keys have survived the faults, but not what followed",
+        survivors.len()
+    );
+    if let Some((dir, start)) = backup {
+        crate::keys::check_backup(&round.rows, dir.path(), start, &findings.ledgers);
+    }
+    check_site(site, round, number)
+}
+
+/// Runs the clients while events happen, until the site has recovered and `afterwards` has run. Then judges what they have found.
+pub(crate) fn play(
+    site: &mut Site,
+    round: &Round,
+    events: impl FnOnce(&mut Scene<'_>),
+    afterwards: impl FnOnce(&mut Scene<'_>),
+) -> Findings {
     let before = product(site);
     let shared = Shared::new(site);
     let mut scene = Scene::new(site, round);
-    let (mut survivors, mut facts, mut backup) = (BTreeSet::new(), None, None);
+    let mut facts = None;
     let findings = clients::run_while(round, &shared, || {
         let replicated_at = SystemTime::now();
         scene.site.wait_for_replicas();
-        let doomed = Some(scene.group).filter(|_| has_no_guard(&round.rows));
-        round.events.iter().for_each(|event| scene.begin(event));
-        if round.rows.has("primary:kill|primary:wipe") {
-            survivors = sample_of_old_keys(scene.site, doomed);
-        }
-        if round.has_fault() {
-            watch(&scene, before["failovers"][0].is_null());
-            check_availability(&scene, before["failovers"][0].is_null());
-        }
-        scene.repair();
-        let faults = scene.faults_since.map(Span::since);
+        events(&mut scene);
+        let faults = scene.faults_since.map(|start| Span { start, end: scene.repaired_at });
         scene.finish_commands();
         scene.site.settle();
         let recovered_at = SystemTime::now();
         scene.site.note("the site has recovered");
         scene.restore_group();
         scene.site.recover();
+        if !may_lose_old_keys(&round.rows) && round.rows.has("placement") {
+            // The old rules would find a key that has not moved.
+            check_old_keys(&round.rows, scene.site.proxies[0].client());
+        }
         scene.remove_rules();
-        backup = scene.finish_backup();
+        afterwards(&mut scene);
         facts = Some(Facts {
             rows: round.rows.clone(),
             owners: [scene.owners.clone(), scene.site.owners()],
@@ -118,23 +152,13 @@ pub(crate) fn run(site: &mut Site, round: &Round, number: usize) -> ControlFlow<
             failovers: new_failovers(scene.site, &before),
         });
     });
-    let destroyed = survivors.difference(&sample_of_old_keys(scene.site, None)).count();
-    let allowed = if round.rows.has("move|apply") { BATCH_SAMPLE_MAX } else { 0 };
-    assert!(
-        destroyed <= allowed,
-        "Y-2: {destroyed} of {} sampled keys have survived the faults, but not what followed",
-        survivors.len()
-    );
     judge_clients(&scene, &facts.unwrap(), &findings);
-    if let Some((dir, start)) = backup {
-        crate::keys::check_backup(&round.rows, dir.path(), start, &findings.ledgers);
-    }
-    check_resources(site, number + 1);
-    check_keys(site, round)
+    findings
 }
 
-/// Checks the old keys, and prepares the next round. Breaks if the site cannot have one.
-fn check_keys(site: &mut Site, round: &Round) -> ControlFlow<()> {
+/// Checks the old keys and what is left on the servers. Breaks if the site cannot have a further round.
+pub(crate) fn check_site(site: &Site, round: &Round, number: usize) -> ControlFlow<()> {
+    check_resources(site, number + 1);
     if may_lose_old_keys(&round.rows) {
         return ControlFlow::Break(());
     }

@@ -16,7 +16,7 @@ use integration::ports::free_port;
 use integration::proxy::{ProxyOptions, command};
 use integration::redis_server::{RedisOptions, SEARCH_MODULE};
 use integration::{
-    Authority, DEADLINE, Ensemble, Etcd, KeywayDashboard, KeywayProxy, PemFiles, RedisServer,
+    Authority, DEADLINE, Ensemble, Etcd, Gate, KeywayDashboard, KeywayProxy, PemFiles, RedisServer,
     wait_until,
 };
 use serde_json::json;
@@ -35,9 +35,18 @@ pub(crate) const RULES: &str = "own:{*}:*";
 /// The error of a proxy that stops before a server has answered its pops.
 pub(crate) const UNANSWERED_POPS: &str = "a server has not answered blocking commands";
 
+/// The proxy that dashboards reach through a gate, if the site has gates.
+pub(crate) const GATED_PROXY: usize = 1;
+
+/// The gates of a site whose steps are counted. The servers have their own.
+struct Gates {
+    store: Gate,
+    proxy: Gate,
+}
+
 pub(crate) enum Coordinator {
     None,
-    Etcd(Box<[Etcd; 3]>),
+    Etcd(Vec<Etcd>),
     ZooKeeper(Ensemble),
 }
 
@@ -68,6 +77,7 @@ pub(crate) struct Site {
     /// The logs of the processes that were replaced.
     pub(crate) old_logs: Vec<String>,
     pub(crate) network: Option<Network>,
+    gates: Option<Gates>,
     hosts: [Host; MACHINES],
     /// For clients, the admin API and TLS.
     proxy_ports: Vec<[u16; 3]>,
@@ -112,8 +122,10 @@ impl Site {
                 .collect(),
             old_logs: Vec::new(),
             network,
+            gates: None,
             hosts,
             coordinator: match () {
+                () if plan.steps.is_some() => Coordinator::Etcd(vec![Etcd::start()]),
                 () if rows.has("store=etcd") => Coordinator::Etcd(Etcd::cluster_on(hosts).into()),
                 () if rows.has("store=zookeeper") => Coordinator::ZooKeeper(Ensemble::start()),
                 () => Coordinator::None,
@@ -128,7 +140,13 @@ impl Site {
 
             dir: TempDir::new().unwrap(),
         };
-        site.start_servers(usize::try_from(plan.seed % 3).unwrap());
+        if let (Some(steps), Coordinator::Etcd(all)) = (&plan.steps, &site.coordinator) {
+            let proxy = Host::default().addr(site.proxy_ports[GATED_PROXY][1]);
+            let [store, proxy] =
+                [all[0].addr(), proxy].map(|addr| Gate::watched(addr, steps.clone()));
+            site.gates = Some(Gates { store, proxy });
+        }
+        site.start_servers(plan);
         if site.network.is_none() && !rows.has("store=own") {
             site.dashboards =
                 (0..site.dashboard_addrs.len()).map(|at| site.dashboard(at)).collect();
@@ -186,8 +204,9 @@ impl Site {
         path.display().to_string()
     }
 
-    fn start_servers(&mut self, first_version: usize) {
+    fn start_servers(&mut self, plan: &Plan) {
         let size = self.group_size();
+        let first_version = usize::try_from(plan.seed % 3).unwrap();
         for index in 0..self.rows.number("groups=") * size {
             // A dashboard stores the role in this file.
             let file = self.dir_of(Victim::Server(index)).join("redis.conf");
@@ -224,9 +243,16 @@ impl Site {
             if let Some((files, _)) = &self.tls {
                 options = options.tls(files);
             }
-            self.servers.push(options.start());
+            let watched =
+                plan.steps.iter().fold(options, |options, steps| options.watched(steps.clone()));
+            self.servers.push(watched.start());
         }
         self.wait_for_replicas();
+        self.configure_servers();
+    }
+
+    fn configure_servers(&mut self) {
+        let size = self.group_size();
         // The default, which a dashboard needs to protect replicas. Otherwise it would only make copies slow.
         let delay = if self.rows.has("replicas=0|store=own") { "1" } else { "5" };
         for (index, server) in self.servers.iter_mut().enumerate() {
@@ -280,12 +306,28 @@ impl Site {
         if self.rows.has("rules=on") { format!("placement = ['{RULES}']\n") } else { String::new() }
     }
 
+    /// Restarts the dashboards with an empty store.
+    pub(crate) fn replace_store(&mut self) {
+        let all = Vec::from_iter((0..self.dashboards.len()).map(Victim::Dashboard));
+        all.iter().for_each(|dashboard| self.kill(*dashboard));
+        let (etcd, gate) = (Etcd::start(), &self.gates.as_ref().unwrap().store);
+        gate.lead_to(etcd.addr());
+        self.coordinator = Coordinator::Etcd(vec![etcd]);
+        all.iter().for_each(|dashboard| self.restart(*dashboard));
+        self.down.clear();
+        wait_until("a dashboard leads", DEADLINE, || self.leader().ok_or(()));
+    }
+
     fn store_argument(&self) -> Option<String> {
+        if let Some(gates) = &self.gates {
+            return Some(format!("--etcd={}", gates.store.addr()));
+        }
         match &self.coordinator {
             Coordinator::None => None,
-            Coordinator::Etcd(all) => {
-                Some(format!("--etcd={}", all.each_ref().map(|it| it.addr().to_string()).join(",")))
-            }
+            Coordinator::Etcd(all) => Some(format!(
+                "--etcd={}",
+                Vec::from_iter(all.iter().map(|it| it.addr().to_string())).join(",")
+            )),
             Coordinator::ZooKeeper(all) => Some(format!("--zookeeper={}", all.addrs())),
         }
     }
@@ -318,6 +360,9 @@ impl Site {
             .ports(clients, admin)
             .state_dir(&dir.join("state"))
             .config(&self.settings());
+        if let Some(gates) = self.gates.as_ref().filter(|_| index == GATED_PROXY) {
+            options = options.argument(&format!("--host-admin={}", gates.proxy.addr()));
+        }
         if self.network.is_some() {
             options = self.with_dashboard(options, index);
         }

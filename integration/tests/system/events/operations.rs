@@ -14,7 +14,7 @@ use crate::judge::Harm;
 use crate::round::OLD_DATABASE;
 
 /// They move about half of the old keys and of those of the clients, in both directions.
-const NEW_RULES: &str = "old:1*=a own:*=xa";
+pub(crate) const NEW_RULES: &str = "old:1*=a own:*=xa";
 
 /// The keys of all clients have the slot of this tag by these rules.
 pub(crate) const TAG_OF_NEW_RULES: &str = "xa";
