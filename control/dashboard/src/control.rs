@@ -10,7 +10,7 @@ pub(crate) mod fitness;
 mod generations;
 pub(crate) mod graces;
 pub(crate) mod guard;
-pub(crate) mod hanging;
+mod hanging;
 pub(crate) mod histories;
 mod holds;
 mod lookups;
@@ -60,8 +60,8 @@ pub(crate) struct Control {
     /// Notified after each change.
     pub(crate) changed: Notify,
     pub(crate) store: Rc<Store>,
-    pub(crate) leases: Rc<Leases>,
-    product: Rc<RefCell<Product>>,
+    pub(crate) leases: Leases,
+    product: RefCell<Product>,
     /// Held while a change is checked and stored.
     turn: Mutex<()>,
     updates: Updates,
@@ -108,8 +108,8 @@ impl Control {
             events,
             changed: Notify::new(),
             store,
-            leases: Rc::new(leases),
-            product: Rc::new(RefCell::new(product)),
+            leases,
+            product: RefCell::new(product),
             turn: Mutex::default(),
             updates: Updates::default(),
             tasks: RefCell::default(),

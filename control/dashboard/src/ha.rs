@@ -31,9 +31,9 @@ use std::time::Duration;
 
 use config::Secret;
 use coordinator::codis3::{Group, PromotingState, Proxy};
+use futures_util::future::join_all;
 use net::Credentials;
 use slog::{Logger, error, info, warn};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 pub use self::api::OldDashboardClient;
@@ -189,23 +189,15 @@ impl Ha {
 
     /// The state of the servers that answer.
     async fn read_servers(&self, addrs: Vec<String>) -> BTreeMap<String, ServerInfo> {
-        let mut questions = JoinSet::new();
-        for addr in addrs {
-            let servers = Rc::clone(&self.servers);
-            questions
-                .spawn_local(async move { servers.info(&addr).await.map(|info| (addr, info)) });
-        }
-        questions.join_all().await.into_iter().flatten().collect()
+        let ask = async |addr: String| self.servers.info(&addr).await.map(|info| (addr, info));
+        join_all(addrs.into_iter().map(ask)).await.into_iter().flatten().collect()
     }
 
     /// A proxy that does not answer stays an observer. One that has restarted may have a new token.
     async fn find_observers(&self, addrs: &[String]) {
-        let mut questions = JoinSet::new();
-        for addr in addrs.iter().cloned() {
-            let client = Rc::clone(&self.proxies);
-            questions.spawn_local(async move { client.find(&addr).await.map(|one| (addr, one)) });
-        }
-        let found = questions.join_all().await;
+        let ask =
+            async |addr: &String| self.proxies.find(addr).await.map(|one| (addr.clone(), one));
+        let found = join_all(addrs.iter().map(ask)).await;
         let mut observers = self.observers.borrow_mut();
         observers.retain(|addr, _| addrs.contains(addr));
         observers.extend(found.into_iter().flatten());

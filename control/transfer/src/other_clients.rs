@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use admin_api::readiness::{OtherClient, PROXY_NAME_PREFIX, ReadinessReport};
 use command::monitor::MonitorLine;
+use futures_util::future::join_all;
 use net::ClientError;
 use routing::BackendAddr;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::copy::command_table;
@@ -59,15 +59,11 @@ impl OtherClients {
         proxies: &[ReadinessReport],
         context: &TransferContext,
     ) -> Self {
-        let mut searches = JoinSet::new();
-        for server in BTreeSet::from_iter(servers) {
-            let context = context.clone();
-            searches.spawn_local(async move {
-                (timeout(SEARCH_TIMEOUT, connections(&server, &context)).await, server)
-            });
-        }
+        let search =
+            async |server| (timeout(SEARCH_TIMEOUT, connections(&server, context)).await, server);
         let mut all = Self::default();
-        for (result, server) in searches.join_all().await {
+        for (result, server) in join_all(BTreeSet::from_iter(servers).into_iter().map(search)).await
+        {
             match result {
                 Ok(Ok((connections, refusal))) => {
                     all.errors.extend(refusal.map(|error| {

@@ -24,10 +24,10 @@ use std::time::Duration;
 
 use admin_api::placement::{PlacementReport, RuleChangePlan};
 use admin_api::readiness::ReadinessReport;
+use futures_util::future::join_all;
 use routing::placement::{Placement, PlacementRule, RuleSet};
 use routing::{BackendAddr, SlotId};
 use slog::{info, warn};
-use tokio::task::JoinSet;
 
 use crate::confirm::{AwaitedReplicas, Side};
 use crate::other_clients::OtherClients;
@@ -257,18 +257,10 @@ fn check_versions(found: &Misplaced, proxies: &[ProxyReports]) -> Result<(), Ser
 }
 
 /// Asks all servers at the same time.
-async fn on_each<T: 'static>(
+async fn on_each<T>(
     primaries: &SlotPrimaries,
-    context: &TransferContext,
-    ask: impl AsyncFn(&BackendAddr, &TransferContext) -> T + Clone + 'static,
+    ask: impl AsyncFn(&BackendAddr) -> T,
 ) -> Vec<(BackendAddr, T)> {
-    let mut tasks = JoinSet::new();
-    for server in primaries.servers() {
-        let (ask, context) = (ask.clone(), context.clone());
-        tasks.spawn_local(async move {
-            let answer = ask(&server, &context).await;
-            (server, answer)
-        });
-    }
-    tasks.join_all().await
+    let ask = async |server: BackendAddr| (server.clone(), ask(&server).await);
+    join_all(primaries.servers().into_iter().map(ask)).await
 }

@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use admin_api::liveness::{LivenessQuery, SERVERS_MAX};
 use coordinator::codis3::{Dashboard, Proxy};
+use futures_util::future::join_all;
 use net::liveness::Ports;
 use tokio::task::JoinSet;
 
@@ -68,19 +69,19 @@ pub(crate) async fn ask_observers(
     addrs: &[String],
     ports: Ports,
 ) -> Answers {
-    let mut parts = JoinSet::new();
-    for query in addrs.chunks(SERVERS_MAX).map(|part| LivenessQuery::about_ports(part, ports)) {
-        let (client, observers) = (Rc::clone(client), observers.clone());
-        parts.spawn_local(async move { ask_about(&client, observers, &query, |_| false).await });
-    }
-    let joined = parts.join_all().await.into_iter().reduce(|mut all, part| {
-        all.silent.extend(part.silent);
-        Answers {
-            known: all.known.max(part.known),
-            responding: all.responding.min(part.responding),
-            ..all
-        }
-    });
+    let ask = async |part| {
+        ask_about(client, observers.clone(), &LivenessQuery::about_ports(part, ports), |_| false)
+            .await
+    };
+    let joined =
+        join_all(addrs.chunks(SERVERS_MAX).map(ask)).await.into_iter().reduce(|mut all, part| {
+            all.silent.extend(part.silent);
+            Answers {
+                known: all.known.max(part.known),
+                responding: all.responding.min(part.responding),
+                ..all
+            }
+        });
     joined.unwrap_or_default()
 }
 

@@ -12,10 +12,10 @@ mod writes;
 
 use std::cell::{Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use net::Connector;
 use net::client::within;
 use net::liveness::silent_servers;
@@ -23,7 +23,6 @@ use net::tls::Validity;
 use net::{ClientError, RedisClient};
 use routing::{BackendAddr, RoutingError};
 use tokio::sync::{Mutex, Notify};
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub(crate) use self::role::NewRole;
@@ -179,13 +178,8 @@ impl Servers {
     }
 
     /// Asks several servers at the same time.
-    pub(crate) async fn refresh(self: &Rc<Self>, addrs: Vec<String>) {
-        let mut questions = JoinSet::new();
-        for addr in addrs {
-            let servers = Rc::clone(self);
-            questions.spawn_local(async move { drop(servers.info(&addr).await) });
-        }
-        while questions.join_next().await.is_some() {}
+    pub(crate) async fn refresh(&self, addrs: Vec<String>) {
+        join_all(addrs.iter().map(|addr| self.info(addr))).await;
     }
 
     /// Makes the next answer of a server contain its current settings.
@@ -221,25 +215,17 @@ impl Servers {
     }
 
     /// The servers that do not answer a PING on a kept connection. Every reply is an answer.
-    pub(crate) async fn suspects(
-        self: &Rc<Self>,
-        addrs: Vec<String>,
-        limit: Duration,
-    ) -> Vec<String> {
-        let mut questions = JoinSet::new();
-        for addr in addrs {
-            let servers = Rc::clone(self);
-            questions.spawn_local(async move {
-                let ping = servers.talk(&addr, async |client| client.request(&[b"PING"]).await);
-                let answer = within(limit, ping).await;
-                let is_silent = matches!(
-                    answer,
-                    Err(ClientError::Timeout(_) | ClientError::Io(_) | ClientError::Closed)
-                );
-                is_silent.then_some(addr)
-            });
-        }
-        questions.join_all().await.into_iter().flatten().collect()
+    pub(crate) async fn suspects(&self, addrs: Vec<String>, limit: Duration) -> Vec<String> {
+        let ask = async |addr: String| {
+            let ping = self.talk(&addr, async |client| client.request(&[b"PING"]).await);
+            let answer = within(limit, ping).await;
+            matches!(
+                answer,
+                Err(ClientError::Timeout(_) | ClientError::Io(_) | ClientError::Closed)
+            )
+            .then_some(addr)
+        };
+        join_all(addrs.into_iter().map(ask)).await.into_iter().flatten().collect()
     }
 
     /// Reads the role of a server.

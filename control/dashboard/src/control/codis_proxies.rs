@@ -6,14 +6,13 @@
 //! Bounds: one question for each proxy and source, with a timeout.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::codis3::{ActionState, Proxy};
+use futures_util::future::join_all;
 use net::Connector;
 use net::client::within;
 use routing::BackendAddr;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::clients::proxies::blocked::is_codis;
@@ -30,19 +29,16 @@ const MOVE_COMMAND: &[u8] = b"slotsmgrttagone";
 
 /// The admin addresses of the proxies of Codis that accept clients.
 async fn serving(control: &Control) -> Vec<String> {
-    let mut questions = JoinSet::new();
-    for proxy in control.all_proxies() {
-        let client = Rc::clone(&control.proxies);
-        questions.spawn_local(async move {
-            if !is_codis(&client, &proxy).await {
-                return None;
-            }
-            let stats = timeout(CHECK_TIMEOUT, client.stats(&proxy)).await;
-            let is_waiting = matches!(stats, Ok(Ok(stats)) if !stats.online);
-            (!is_waiting).then_some(proxy.admin_addr)
-        });
-    }
-    let mut addrs: Vec<String> = questions.join_all().await.into_iter().flatten().collect();
+    let ask = async |proxy: Proxy| {
+        if !is_codis(&control.proxies, &proxy).await {
+            return None;
+        }
+        let stats = timeout(CHECK_TIMEOUT, control.proxies.stats(&proxy)).await;
+        let is_waiting = matches!(stats, Ok(Ok(stats)) if !stats.online);
+        (!is_waiting).then_some(proxy.admin_addr)
+    };
+    let answers = join_all(control.all_proxies().into_iter().map(ask)).await;
+    let mut addrs = Vec::from_iter(answers.into_iter().flatten());
     addrs.sort_unstable();
     addrs
 }

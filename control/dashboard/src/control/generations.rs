@@ -14,7 +14,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::SlotForm;
@@ -22,11 +21,11 @@ use admin_api::generation::{Announcement, Generation, GroupMembers, GroupsForm, 
 use admin_api::stats::Stats;
 use coordinator::CoordinatorError;
 use coordinator::codis3::{Group, Proxy};
+use futures_util::future::join_all;
 use routing::durability::{AwaitedGroup, ClientAccess, DurabilityMode};
 use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
 use slog::warn;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Control;
@@ -155,15 +154,11 @@ impl Control {
         proxies: Vec<Proxy>,
         limit: Duration,
     ) -> Vec<(Proxy, Stats)> {
-        let mut answers = JoinSet::new();
-        for proxy in proxies {
-            let client = Rc::clone(&self.proxies);
-            answers.spawn_local(async move {
-                let stats = timeout(limit, client.stats(&proxy)).await.ok()?.ok()?;
-                Some((proxy, stats))
-            });
-        }
-        answers.join_all().await.into_iter().flatten().collect()
+        let ask = async |proxy: Proxy| {
+            let stats = timeout(limit, self.proxies.stats(&proxy)).await.ok()?.ok()?;
+            Some((proxy, stats))
+        };
+        join_all(proxies.into_iter().map(ask)).await.into_iter().flatten().collect()
     }
 
     /// Checks the generation of a proxy. An error: this leader must not change anything.

@@ -19,8 +19,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use routing::placement::Placement;
-use tokio::task::JoinSet;
 use transfer::{KeyCensus, TransferContext};
 
 use crate::control::Control;
@@ -75,12 +75,8 @@ async fn census(addr: &str, context: &TransferContext) -> Option<KeyCensus> {
 
 /// The same for the primary of each group, by the placement rules of this product.
 async fn censuses(control: &Control, product: &Product) -> BTreeMap<u16, Option<KeyCensus>> {
-    let mut searches = JoinSet::new();
-    for group in product.groups().map(|group| group.id) {
-        let Some(addr) = product.primary(group).map(str::to_owned) else { continue };
-        let placement = Placement::new(KEY_SPACE, &product.placement().rules);
-        let context = TransferContext { placement, ..control.context() };
-        searches.spawn_local(async move { (group, census(&addr, &context).await) });
-    }
-    searches.join_all().await.into_iter().collect()
+    let placement = Placement::new(KEY_SPACE, &product.placement().rules);
+    let context = TransferContext { placement, ..control.context() };
+    let search = async |(group, addr)| (group, census(addr, &context).await);
+    join_all(product.primaries().map(search)).await.into_iter().collect()
 }

@@ -16,30 +16,30 @@ use coordinator::codis3::Proxy;
 use net::liveness::silent_servers;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::clients::proxies::{Patience, Proxies, blocked, late};
+use super::Control;
+use crate::clients::proxies::{Patience, blocked, late};
 use crate::control::graces::Graces;
 use crate::product::Cause;
-use crate::settings::FailoverSettings;
 
 /// The primaries are only checked if an update takes longer.
 const CHECK_DELAY: Duration = Duration::from_millis(500);
 
-/// Fills slots like [`Proxies::fill`], without waiting for primaries that hang.
-pub(crate) async fn fill(
-    client: &Proxies,
+/// Sends the current state of some slots to a proxy, without waiting for primaries that hang.
+pub(super) async fn fill(
+    control: &Control,
     proxy: &Proxy,
-    forms: &[SlotForm],
-    next_number: impl Fn() -> (u64, u64),
+    slots: &[u16],
     patience: Patience,
-    failover: FailoverSettings,
-    graces: &Graces,
 ) -> Result<(), String> {
+    let (client, failover) = (&control.proxies, control.settings.failover);
+    let forms = &control.read(|product| product.forms(slots, proxy));
+    let next_number = || control.next_update();
     if failover.mode != FailoverMode::On || patience.cut_off_after.is_some() {
         return client.fill(proxy, forms, next_number, patience).await;
     }
     let deadline = Instant::now() + patience.limit;
     let can_cut_off = async {
-        let silent = silent_primaries(forms, failover.after, graces).await;
+        let silent = silent_primaries(forms, failover.after, &control.graces).await;
         if blocked::is_codis(client, proxy).await {
             return std::future::pending().await;
         }

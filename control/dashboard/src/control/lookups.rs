@@ -21,6 +21,11 @@ impl Control {
         self.read(|product| product.primary(group)?.parse().ok())
     }
 
+    /// The addresses of the servers of all groups.
+    pub(crate) fn all_servers(&self) -> Vec<String> {
+        self.read(|product| product.servers().map(|server| server.addr.clone()).collect())
+    }
+
     pub(crate) fn all_proxies(&self) -> Vec<Proxy> {
         self.read(|product| product.proxies().into_iter().cloned().collect())
     }

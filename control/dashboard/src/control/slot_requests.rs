@@ -1,9 +1,8 @@
 //! How often clients use each slot.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 
-use tokio::task::JoinSet;
+use futures_util::future::join_all;
 
 use super::Control;
 use crate::clients::proxies::SlotRequests;
@@ -13,15 +12,10 @@ impl Control {
     /// The sum of the requests of each slot, over all proxies that count them.
     pub(crate) async fn slot_requests(&self) -> SlotRequests {
         let proxies = self.all_proxies();
-        let mut answers = JoinSet::new();
-        for proxy in proxies {
-            let client = Rc::clone(&self.proxies);
-            answers.spawn_local(async move { client.slot_requests(&proxy).await });
-        }
+        let answers = join_all(proxies.iter().map(|proxy| self.proxies.slot_requests(proxy))).await;
         let (mut runs, mut activity) = (BTreeSet::new(), BTreeMap::new());
         let mut sums = vec![0_u64; usize::from(KEY_SPACE.slot_count())];
-        while let Some(answer) = answers.join_next().await {
-            let Ok(Some(answer)) = answer else { continue };
+        for answer in answers.into_iter().flatten() {
             activity.extend(answer.activity);
             runs.insert(answer.run_id);
             for (sum, count) in sums.iter_mut().zip(answer.slot_requests) {

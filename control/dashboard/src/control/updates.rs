@@ -11,14 +11,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::codis3::Proxy;
+use futures_util::future::join_all;
 use slog::warn;
 use tokio::sync::Mutex;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::{Control, hanging};
@@ -40,7 +39,7 @@ const FILL: Patience = Patience { limit: Duration::from_secs(15), cut_off_after:
 pub(super) struct Updates {
     /// Held while a proxy is updated, by token. So one that does not answer delays no other.
     turns: RefCell<BTreeMap<String, Arc<Mutex<()>>>>,
-    sent: Rc<Cell<u64>>,
+    sent: Cell<u64>,
     /// The tokens of proxies that may have an older version of the slots.
     outdated: RefCell<BTreeSet<String>>,
     /// Held while all slots are.
@@ -104,52 +103,35 @@ impl Control {
         if !self.standing.is_current() {
             return self.check_current();
         }
-        let proxies = self.all_proxies();
-        let mut updates = JoinSet::new();
-        for proxy in proxies {
-            let (client, leases) = (Rc::clone(&self.proxies), Rc::clone(&self.leases));
-            let (product, sent) = (Rc::clone(&self.product), Rc::clone(&self.updates.sent));
-            let (slots, epoch, failover) = (slots.to_vec(), self.epoch(), self.settings.failover);
-            let filling = self.filling(&proxy.token);
-            let graces = Rc::clone(&self.graces);
-            updates.spawn_local(async move {
-                // ORDER: the slots are read, and leases revoked, while no other update of the proxy is in progress.
-                let turn = if lease_limit.is_zero() {
-                    timeout(patience.limit, filling.lock_owned()).await.ok()
-                } else {
-                    Some(filling.lock_owned().await)
-                };
-                if turn.is_none() {
-                    return (proxy, turn, Err("no response to the last update".to_owned()));
-                }
-                if leases.is_revoked(&proxy.token) {
-                    return (proxy, turn, Ok(()));
-                }
-                let forms = product.borrow().forms(&slots, &proxy);
-                let next_number = || (epoch, next(&sent));
-                let filled = tokio::select! {
+        let update = async |proxy: Proxy| {
+            // ORDER: the slots are read, and leases revoked, while no other update of the proxy is in progress.
+            let filling = self.filling(&proxy.token).lock_owned();
+            let turn = if lease_limit.is_zero() {
+                timeout(patience.limit, filling).await.ok()
+            } else {
+                Some(filling.await)
+            };
+            let filled = match turn {
+                None => Err("no response to the last update".to_owned()),
+                Some(_) if self.leases.is_revoked(&proxy.token) => Ok(()),
+                Some(_) => tokio::select! {
                     biased;
-                    filled = hanging::fill(&client, &proxy, &forms, next_number, patience, failover, &graces) => filled,
-                    true = leases.revoke_later(&proxy.token, patience, lease_limit) => {
-                        Err("no response".to_owned())
-                    }
-                };
-                (proxy, turn, filled)
-            });
-        }
-        let mut errors = Vec::new();
-        while let Some(update) = updates.join_next().await {
-            let Ok((proxy, turn, Err(error))) = update else { continue };
+                    filled = hanging::fill(self, &proxy, slots, patience) => filled,
+                    true = self.leases.revoke_later(&proxy.token, patience, lease_limit) => Err("no response".to_owned()),
+                },
+            };
+            let error = filled.err()?;
             self.updates.outdated.borrow_mut().insert(proxy.token.clone());
             // INVARIANT F-7.
             if turn.is_some() && self.leases.revoke(&proxy.token, lease_limit).await {
                 warn!(self.log, "a proxy that does not answer has no lease: it sends no requests until its slots are \
-                    updated"; "proxy" => &proxy.admin_addr, "error" => error);
-            } else {
-                let addr = proxy.admin_addr;
-                errors.push(format!("the proxy {addr} has not updated its slots: {error}"));
+                     updated"; "proxy" => &proxy.admin_addr, "error" => error);
+                return None;
             }
-        }
+            Some(format!("the proxy {} has not updated its slots: {error}", proxy.admin_addr))
+        };
+        let errors = join_all(self.all_proxies().into_iter().map(update)).await;
+        let mut errors = Vec::from_iter(errors.into_iter().flatten());
         if errors.is_empty() {
             return Ok(());
         }
@@ -184,7 +166,8 @@ impl Control {
 
     /// The number of the next update.
     pub(crate) fn next_update(&self) -> (u64, u64) {
-        (self.epoch(), next(&self.updates.sent))
+        self.updates.sent.update(|sent| sent + 1);
+        (self.epoch(), self.updates.sent.get())
     }
 
     /// Held while a proxy is updated.
@@ -226,10 +209,4 @@ impl Control {
         }
         if is_open { self.enroll(proxy, false).await } else { Ok(()) }
     }
-}
-
-/// Counts an update.
-fn next(updates: &Cell<u64>) -> u64 {
-    updates.set(updates.get() + 1);
-    updates.get()
 }

@@ -9,10 +9,10 @@
 //! If slots are assigned already, new groups get none. Keys that clients would not find need a confirmation.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 
 use coordinator::codis3::Slot;
-use tokio::task::JoinSet;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use transfer::KeyCount;
 
 use crate::control::guard::{self, Consent};
@@ -44,23 +44,13 @@ pub(crate) async fn check(control: &Control, addr: &str) -> Result<(), Dashboard
 
 /// Another address by which the product has this server already.
 pub(crate) async fn known_as(control: &Control, addr: &str) -> Option<String> {
-    let run_id = run_id(control, addr).await?;
-    let known: Vec<String> = control.read(|product| {
-        let servers = product.groups().flat_map(|group| &group.servers);
-        servers.map(|server| server.addr.clone()).filter(|known| known != addr).collect()
-    });
-    let mut questions = JoinSet::new();
-    for known in known {
-        let servers = Rc::clone(&control.servers);
-        questions.spawn_local(async move {
-            let info = servers.info(&known).await.ok()?;
-            info.get("run_id").cloned().map(|id| (known, id))
-        });
-    }
-    while let Some(answer) = questions.join_next().await {
-        if let Ok(Some((known, id))) = answer
-            && id == run_id
-        {
+    let own = run_id(control, addr).await?;
+    let known = control.all_servers();
+    let ask = async |known: &String| run_id(control, known).await.map(|id| (known.clone(), id));
+    let mut answers =
+        FuturesUnordered::from_iter(known.iter().filter(|known| *known != addr).map(ask));
+    while let Some(answer) = answers.next().await {
+        if let Some((known, _)) = answer.filter(|(_, id)| *id == own) {
             return Some(known);
         }
     }

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use admin_api::readiness::ReadinessReport;
 use coordinator::codis3::Proxy;
+use futures_util::future::try_join_all;
 use routing::BackendAddr;
 use routing::placement::{RuleEdit, RuleSet, suggest};
 use slog::warn;
-use tokio::task::JoinSet;
 use transfer::{AwaitedReplicas, ProxyReports, RuleChange, Side, SlotPrimaries, usage_of};
 
 use crate::clients::store::Document;
@@ -208,15 +208,11 @@ pub(crate) async fn advise(control: &Control) -> Result<OrderResult, DashboardEr
 
 /// Fails for a proxy that does not answer, or knows no rules.
 async fn reports(control: &Control) -> Result<Vec<ProxyReports>, Refusal> {
-    let mut questions = JoinSet::new();
-    for proxy in control.all_proxies() {
-        let client = Rc::clone(&control.proxies);
-        questions.spawn_local(async move {
-            let report = client.placement(&proxy).await.map_err(Refusal::new)?;
-            Ok((report, client.readiness(&proxy).await.unwrap_or_default()))
-        });
-    }
-    questions.join_all().await.into_iter().collect()
+    let ask = async |proxy| {
+        let report = control.proxies.placement(&proxy).await.map_err(Refusal::new)?;
+        Ok((report, control.proxies.readiness(&proxy).await.unwrap_or_default()))
+    };
+    try_join_all(control.all_proxies().into_iter().map(ask)).await
 }
 
 /// Refuses a proxy that would ignore the rules of the product.

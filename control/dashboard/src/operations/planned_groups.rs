@@ -3,10 +3,9 @@
 //! Bounds: one question and one handshake for each server, all at the same time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 
 use admin_api::product::FlawReport;
-use tokio::task::JoinSet;
+use futures_util::future::join_all;
 
 use crate::control::Control;
 use crate::product::fitness::{Flaw, Role, Server, Severity, flaws};
@@ -63,17 +62,11 @@ pub(crate) async fn check(control: &Control, groups: &[Vec<String>]) -> Vec<Flaw
 }
 
 async fn ask(control: &Control, addrs: BTreeSet<&str>) -> States {
-    let mut questions = JoinSet::new();
-    for addr in addrs.into_iter().map(str::to_owned) {
-        let servers = Rc::clone(&control.servers);
-        questions.spawn_local(async move {
-            servers.check_certificate(&addr).await;
-            servers.expire_settings(&addr);
-            let state = servers.state(&addr).await;
-            (addr, state)
-        });
-    }
-    questions.join_all().await.into_iter().collect()
+    let examine = async |addr: &str| {
+        control.servers.check_certificate(addr).await;
+        (addr.to_owned(), control.examine(addr).await)
+    };
+    join_all(addrs.into_iter().map(examine)).await.into_iter().collect()
 }
 
 /// Only a server that answers can be added.

@@ -22,8 +22,8 @@ use std::time::Duration;
 
 use admin_api::stats::Stats;
 use coordinator::codis3::{PromotingState, Proxy, Sentinels};
+use futures_util::future::join_all;
 use slog::{info, warn};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::clients::observer::Observer;
@@ -101,27 +101,17 @@ pub(crate) async fn run(control: Rc<Control>, observer: Rc<Observer>) {
 
 /// Asks Sentinels for their state, all at the same time.
 async fn read_states(control: &Control, sentinels: &[String]) -> States {
-    let answers = on_all(sentinels, |sentinel| {
-        let settings = Rc::clone(&control.settings);
-        async move { requests::state(&settings, &sentinel).await }
-    });
-    let answers = answers.await.into_iter();
-    let observed = |answer| Observed { answer, at: now(), seen: Instant::now() };
-    answers.map(|(addr, answer)| (addr, observed(answer))).collect()
+    let observe = async |sentinel: &str| {
+        let answer = requests::state(&control.settings, sentinel).await;
+        Observed { answer, at: now(), seen: Instant::now() }
+    };
+    on_all(sentinels, observe).await
 }
 
 /// Sends a request to each Sentinel and returns the answers.
-async fn on_all<T: 'static, F: Future<Output = T> + 'static>(
-    sentinels: &[String],
-    request: impl Fn(String) -> F,
-) -> BTreeMap<String, T> {
-    let mut requests = JoinSet::new();
-    for sentinel in sentinels {
-        let (answer, sentinel) = (request(sentinel.clone()), sentinel.clone());
-        requests.spawn_local(async move { (sentinel, answer.await) });
-    }
-    // A task only fails if the term of the leader ends.
-    requests.join_all().await.into_iter().collect()
+async fn on_all<T>(sentinels: &[String], request: impl AsyncFn(&str) -> T) -> BTreeMap<String, T> {
+    let ask = async |sentinel: &String| (sentinel.clone(), request(sentinel).await);
+    join_all(sentinels.iter().map(ask)).await.into_iter().collect()
 }
 
 /// The primaries that more than half of all Sentinels name.
@@ -249,10 +239,8 @@ pub(crate) async fn configure_all(control: &Control) -> Result<(), DashboardErro
 /// The same for Sentinels and proxies that need it.
 async fn configure(control: &Control) -> Result<(), DashboardError> {
     let mut done = control.sentinels.turn.lock().await;
-    let (sentinels, proxies) = control.read(|product| {
-        let proxies: Vec<Proxy> = product.proxies().into_iter().cloned().collect();
-        (product.sentinels().servers.clone(), proxies)
-    });
+    let sentinels = control.read(|product| product.sentinels().servers.clone());
+    let proxies = control.all_proxies();
     if done.servers != sentinels {
         *done = Configured { servers: sentinels.clone(), finished: BTreeSet::new() };
     }
@@ -262,26 +250,17 @@ async fn configure(control: &Control) -> Result<(), DashboardError> {
     let (wanted, mut errors) = wanted(control, &states).await;
     let open: Vec<String> =
         sentinels.iter().filter(|addr| !done.finished.contains(*addr)).cloned().collect();
-    let configured = on_all(&open, |sentinel| {
-        let (settings, wanted) = (Rc::clone(&control.settings), wanted.clone());
-        async move { requests::configure(&settings, &sentinel, &wanted).await }
-    });
-    for (sentinel, configured) in configured.await {
+    let configure = async |addr: &str| requests::configure(&control.settings, addr, &wanted).await;
+    for (sentinel, configured) in on_all(&open, configure).await {
         match configured {
             Ok(()) => drop(done.finished.insert(sentinel)),
             Err(error) => errors.push(format!("the Sentinel {sentinel}: {error}")),
         }
     }
-    let form = Rc::new(Sentinels { servers: sentinels.clone(), out_of_sync: false });
-    let mut updates = JoinSet::new();
-    for proxy in proxies.into_iter().filter(|proxy| !done.finished.contains(&proxy.token)) {
-        let (client, form) = (Rc::clone(&control.proxies), Rc::clone(&form));
-        updates.spawn_local(async move {
-            let sent = client.set_sentinels(&proxy, &form).await;
-            (proxy, sent)
-        });
-    }
-    for (proxy, sent) in updates.join_all().await {
+    let form = Sentinels { servers: sentinels.clone(), out_of_sync: false };
+    let open = proxies.into_iter().filter(|proxy| !done.finished.contains(&proxy.token));
+    let send = async |proxy: Proxy| (control.proxies.set_sentinels(&proxy, &form).await, proxy);
+    for (sent, proxy) in join_all(open.map(send)).await {
         match sent {
             Ok(()) => drop(done.finished.insert(proxy.token)),
             Err(error) => errors.push(format!("the proxy {}: {error}", proxy.admin_addr)),
@@ -376,11 +355,8 @@ pub(crate) async fn release(control: &Control, group: u16) -> Result<(), Dashboa
         return Ok(());
     }
     let _turn = control.sentinels.turn.lock().await;
-    let released = on_all(&sentinels, |sentinel| {
-        let settings = Rc::clone(&control.settings);
-        async move { requests::forget(&settings, &sentinel, Some(group)).await }
-    });
-    let released = released.await;
+    let forget = async |addr: &str| requests::forget(&control.settings, addr, Some(group)).await;
+    let released = on_all(&sentinels, forget).await;
     let failed: Vec<String> = released
         .iter()
         .filter_map(|(addr, released)| Some(format!("{addr}: {}", released.as_ref().err()?)))

@@ -29,6 +29,16 @@ impl Product {
         self.group(group)?.servers.first().map(|server| server.addr.as_str())
     }
 
+    /// The primary of each group that has servers.
+    pub fn primaries(&self) -> impl Iterator<Item = (u16, &str)> {
+        self.groups().filter_map(|group| Some((group.id, group.servers.first()?.addr.as_str())))
+    }
+
+    /// The servers of all groups.
+    pub fn servers(&self) -> impl Iterator<Item = &GroupServer> {
+        self.groups().flat_map(|group| &group.servers)
+    }
+
     /// The group that has a server.
     #[must_use]
     pub fn group_of_server(&self, addr: &str) -> Option<&Group> {

@@ -126,13 +126,13 @@ async fn sample(
     warnings: &mut Vec<String>,
 ) -> Samples {
     let (mut samples, count) = (Samples::default(), SAMPLE_KEYS / primaries.servers().len().max(1));
-    let ask = async move |server: &BackendAddr, context: &TransferContext| {
+    let ask = async |server: &BackendAddr| {
         (
             watch(server, context).await,
             timeout(SAMPLE_TIMEOUT, stored_keys(server, context, count)).await,
         )
     };
-    for (server, (watched, stored)) in on_each(primaries, context, ask).await {
+    for (server, (watched, stored)) in on_each(primaries, ask).await {
         match watched {
             Ok((keys, links)) => {
                 samples.requests.extend(keys);

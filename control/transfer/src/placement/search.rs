@@ -7,7 +7,6 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::time::Duration;
 
 use net::client::info_field;
@@ -85,20 +84,16 @@ impl RuleChange<'_> {
         if self.primaries.are_same() {
             return Ok(all);
         }
-        let (placements, primaries, pattern) =
-            (self.placements(), self.primaries.clone(), pattern(self.old, self.new));
-        let search = Rc::new(Search {
+        let search = Search {
             goal,
-            placements,
-            primaries,
-            pattern,
+            placements: self.placements(),
+            primaries: self.primaries.clone(),
+            pattern: pattern(self.old, self.new),
             limit,
             name_bytes: Cell::new(0),
-        });
-        for (_, found) in on_each(self.primaries, self.context, async move |server, context| {
-            search.on(server, context).await
-        })
-        .await
+        };
+        for (_, found) in
+            on_each(self.primaries, async |server| search.on(server, self.context).await).await
         {
             let found = found?;
             all.routes.extend(found.routes);

@@ -1,9 +1,8 @@
 //! Whether a server that leaves the product has the only copy of keys.
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 
-use tokio::task::JoinSet;
+use futures_util::future::join_all;
 use transfer::KeyCount;
 
 use super::census;
@@ -24,18 +23,12 @@ pub(crate) async fn risk_of_server(control: &Control, group: u16, addr: &str) ->
     }
     // ORDER: this server first, so that the offsets of the others are not older.
     let own = control.servers.info(addr).await.ok();
-    let mut questions = JoinSet::new();
-    for other in members.iter().filter(|other| *other != addr).cloned() {
-        let (servers, is_primary) = (Rc::clone(&control.servers), other == *primary);
-        questions.spawn_local(async move {
-            Some((is_primary, servers.info(&other).await.ok()?, other))
-        });
-    }
-    let others: Vec<(bool, ServerInfo, String)> =
-        questions.join_all().await.into_iter().flatten().collect();
+    let ask = async |other: &String| Some((other.clone(), control.servers.info(other).await.ok()?));
+    let others = join_all(members.iter().filter(|other| *other != addr).map(ask)).await;
+    let others = Vec::from_iter(others.into_iter().flatten());
     let Some(own) = own else {
         let has_keys =
-            |(_, info, other): &(bool, ServerInfo, String)| is_in_sync(control, group, other, info);
+            |(other, info): &(String, ServerInfo)| is_in_sync(control, group, other, info);
         return match others.is_empty() {
             true => Some(format!(
                 "no server of group {group} answers, so {addr} may have the only copy of its keys"
@@ -47,8 +40,8 @@ pub(crate) async fn risk_of_server(control: &Control, group: u16, addr: &str) ->
         };
     };
     let is_linked = own.get("master_link_status").is_some_and(|status| status == "up");
-    let has_copy = |(is_primary, other, _): &(bool, ServerInfo, String)| {
-        (*is_primary && is_linked) || has_history_of(other, &own)
+    let has_copy = |(other, info): &(String, ServerInfo)| {
+        (other == primary && is_linked) || has_history_of(info, &own)
     };
     let keys = KeyCount { keys: key_count(&own), is_complete: true };
     (keys.keys > 0 && !others.iter().any(has_copy)).then(|| {

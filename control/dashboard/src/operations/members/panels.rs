@@ -4,8 +4,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::codis3::Proxy;
+use futures_util::future::join_all;
 use slog::warn;
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::control::Control;
@@ -19,12 +19,8 @@ pub(crate) async fn follow_dashboards(control: Rc<Control>) {
     while leases.are_possible() {
         leases.read_panel().await;
         let proxies = control.all_proxies();
-        let mut checks = JoinSet::new();
-        for proxy in proxies.into_iter().filter(|proxy| leases.has_panel(&proxy.token)) {
-            let control = Rc::clone(&control);
-            checks.spawn_local(async move { end_lost_lease(&control, &proxy).await });
-        }
-        checks.join_all().await;
+        let with_panel = proxies.iter().filter(|proxy| leases.has_panel(&proxy.token));
+        join_all(with_panel.map(|proxy| end_lost_lease(&control, proxy))).await;
         sleep(PERIOD).await;
     }
 }

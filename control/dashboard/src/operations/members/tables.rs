@@ -3,11 +3,10 @@
 //! Bounds: one request at a time for each group.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 
 use admin_api::SlotForm;
 use coordinator::codis3::Sentinels;
-use tokio::task::JoinSet;
+use futures_util::future::join_all;
 
 use crate::clients::servers::{ServerInfo, Servers};
 use crate::control::{Control, ProxyTable};
@@ -28,23 +27,16 @@ pub(super) async fn hidden_keys(
         return None;
     }
     let addrs: BTreeSet<&String> = lost.iter().flat_map(|slot| servers_of(slot)).collect();
-    let mut estimates = JoinSet::new();
-    for addr in addrs {
+    let estimate = async |addr: &String| {
         let is_on = |slot: &&SlotForm| servers_of(slot).any(|server| server == addr);
         let part = lost.iter().copied().filter(is_on).count() as u64;
         let all = old.iter().filter(is_on).count().max(1) as u64;
-        let (servers, addr) = (Rc::clone(&control.servers), addr.clone());
-        estimates.spawn_local(async move {
-            match servers.info(&addr).await.map(|info| key_count(&info)) {
-                Ok(keys) => {
-                    format!("{addr} (about {} keys)", keys.saturating_mul(part).div_ceil(all))
-                }
-                Err(_) => format!("{addr} (does not answer)"),
-            }
-        });
-    }
-    let mut estimates = estimates.join_all().await;
-    estimates.sort();
+        match control.servers.info(addr).await.map(|info| key_count(&info)) {
+            Ok(keys) => format!("{addr} (about {} keys)", keys.saturating_mul(part).div_ceil(all)),
+            Err(_) => format!("{addr} (does not answer)"),
+        }
+    };
+    let estimates = join_all(addrs.into_iter().map(estimate)).await;
     let slots = slot_set(&lost.iter().map(|slot| slot.id).collect::<Vec<_>>());
     Some(format!("clients would not find the keys of slots {slots} on {}", estimates.join(", ")))
 }
@@ -59,8 +51,7 @@ pub(super) async fn groups_of(
     ProxyTable { slots: table, groups, .. }: &ProxyTable,
     is_own: bool,
 ) -> Result<BTreeMap<u16, Vec<String>>, Refusal> {
-    let mut searches = JoinSet::new();
-    for (id, primary) in control.read(|product| product.groups_for(table, is_own))? {
+    let search = async |(id, primary): (u16, String)| {
         let mut known: Vec<String> = control.read(|product| {
             let stored = product.group(id).into_iter().flat_map(|group| &group.servers);
             stored.map(|server| server.addr.clone()).collect()
@@ -68,10 +59,10 @@ pub(super) async fn groups_of(
         let slot = table.iter().find(|it| it.backend_addr == primary && it.migrate_from.is_empty());
         known.extend(slot.into_iter().flat_map(|slot| slot.replica_groups.concat()));
         let kept = groups.iter().map(|group| &group.servers).find(|addrs| addrs.contains(&primary));
-        let (servers, kept) = (Rc::clone(&control.servers), kept.cloned().unwrap_or_default());
-        searches.spawn_local(async move { (id, members(&servers, primary, kept, known).await) });
-    }
-    Ok(searches.join_all().await.into_iter().collect())
+        (id, members(&control.servers, primary, kept.cloned().unwrap_or_default(), known).await)
+    };
+    let primaries = control.read(|product| product.groups_for(table, is_own))?;
+    Ok(join_all(primaries.into_iter().map(search)).await.into_iter().collect())
 }
 
 /// A primary and its replicas. The members that the proxy has `kept` all stay, whatever their role: a promotion may be

@@ -12,7 +12,7 @@ use std::time::Duration;
 use admin_api::moves::MoveOptions;
 use admin_api::readiness::{ReadinessReport, connection_name};
 use coordinator::codis3::Slot;
-use tokio::task::JoinSet;
+use futures_util::future::join_all;
 use tokio::time::{Instant, timeout, timeout_at};
 use transfer::{
     KeyTransfer, OtherClients, TransferError, TransferRequest, check_clients, check_request,
@@ -166,10 +166,10 @@ fn transfers(
 
 /// What the clients of the proxies use, as far as these answer.
 pub(super) async fn ask_readiness(control: &Control) -> Vec<ReadinessReport> {
-    let mut questions = JoinSet::new();
-    for proxy in control.all_proxies() {
-        let proxies = Rc::clone(&control.proxies);
-        questions.spawn_local(async move { proxies.readiness(&proxy).await });
-    }
-    questions.join_all().await.into_iter().flatten().collect()
+    let proxies = control.all_proxies();
+    join_all(proxies.iter().map(|proxy| control.proxies.readiness(proxy)))
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
 }

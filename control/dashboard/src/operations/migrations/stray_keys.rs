@@ -5,7 +5,7 @@
 use std::rc::Rc;
 
 use coordinator::codis3::ActionState;
-use tokio::task::JoinSet;
+use futures_util::future::join_all;
 use transfer::{KeyCount, KeyTransfer, StrayDeletion};
 
 use super::running::Running;
@@ -39,19 +39,17 @@ impl Migrations {
             let text = "no migration waits with only these slots; `keyway admin status` shows the slots of each one";
             return Err(Refusal::new(text).into());
         }
-        let mut comparisons = JoinSet::new();
+        let mut transfers = Vec::new();
         for running in &found {
             let progress = running.progress.borrow().clone();
             let (source, target, slots) = (progress.source, progress.target, progress.slots);
             let batch = Batch { source, target, state: ActionState::Pending, slots };
             let primaries = control.check_primaries([source, target]).await?;
-            if let Some(transfer) = self.transfer(control, &primaries, &batch, running) {
-                comparisons
-                    .spawn_local(async move { StrayDeletion::risk(&transfer, COUNT_TIME).await });
-            }
+            transfers.extend(self.transfer(control, &primaries, &batch, running));
         }
         let mut risks = Vec::new();
-        for risk in comparisons.join_all().await {
+        for risk in join_all(transfers.iter().map(|one| StrayDeletion::risk(one, COUNT_TIME))).await
+        {
             risks.extend(risk.map_err(of_server)?);
         }
         guard::check(consent, (!risks.is_empty()).then(|| risks.join(". ")))?;

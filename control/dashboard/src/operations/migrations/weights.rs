@@ -10,11 +10,10 @@
 //! Bounds: one question per primary, and two per proxy.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::codis3::GroupId;
-use tokio::task::JoinSet;
+use futures_util::future::{join_all, try_join_all};
 use tokio::time::sleep;
 
 use crate::clients::servers::ServerInfo;
@@ -78,43 +77,27 @@ async fn of_groups(
     control: &Control,
     weight: fn(&ServerInfo) -> u64,
 ) -> Result<Vec<u64>, DashboardError> {
-    let primaries: Vec<(u16, String)> = control.read(|product| {
-        let primary = |id: u16| Some((id, product.primary(id)?.to_owned()));
-        product.groups().filter_map(|group| primary(group.id)).collect()
-    });
-    let mut questions = JoinSet::new();
-    for (group, addr) in primaries {
-        let servers = Rc::clone(&control.servers);
-        questions.spawn_local(async move { (group, servers.info(&addr).await, addr) });
-    }
-    let mut totals = BTreeMap::new();
-    while let Some(answer) = questions.join_next().await {
-        let Ok((group, info, addr)) = answer else { continue };
-        let failed = |error| {
-            DashboardError::Server(format!(
-                "{addr}: {error}; without it, the slots can only be rebalanced by their number"
-            ))
-        };
-        totals.insert(group, weight(&info.map_err(failed)?));
-    }
+    let product = control.read(Product::clone);
+    let ask = async |(group, addr): (u16, &str)| match control.servers.info(addr).await {
+        Ok(info) => Ok((group, weight(&info))),
+        Err(error) => Err(DashboardError::Server(format!(
+            "{addr}: {error}; without it, the slots can only be rebalanced by their number"
+        ))),
+    };
+    let totals = BTreeMap::from_iter(try_join_all(product.primaries().map(ask)).await?);
     Ok(control.read(|product| spread_weights(product, &totals)))
 }
 
 /// Counts the requests of each slot; `None` if a proxy does not do so.
 async fn of_slots(control: &Control) -> Option<Vec<u64>> {
-    let proxies = control.all_proxies();
-    let mut questions = JoinSet::new();
-    for proxy in proxies {
-        let client = Rc::clone(&control.proxies);
-        questions.spawn_local(async move {
-            let before = client.slot_requests(&proxy).await?;
-            sleep(MEASURED).await;
-            Some((before, client.slot_requests(&proxy).await?))
-        });
-    }
+    let count = async |proxy| {
+        let before = control.proxies.slot_requests(&proxy).await?;
+        sleep(MEASURED).await;
+        Some((before, control.proxies.slot_requests(&proxy).await?))
+    };
     let mut weights = vec![0; crate::control::all_slots().len()];
-    while let Some(answer) = questions.join_next().await {
-        let (before, after) = answer.ok()??;
+    for answer in join_all(control.all_proxies().into_iter().map(count)).await {
+        let (before, after) = answer?;
         for ((weight, before), after) in
             weights.iter_mut().zip(before.slot_requests).zip(after.slot_requests)
         {
