@@ -28,7 +28,7 @@ pub(crate) async fn execute_and_note(
     order.check_form()?;
     let record = Record::begin(control, &operations.migrations, &order);
     let executed = Box::pin(async {
-        match crate::operations::keys::execute(control, operations, &order, consent).await {
+        match crate::operations::keys::execute(operations, &order, consent).await {
             Some(result) => result,
             None => execute(control, operations, order, consent).await,
         }
@@ -74,7 +74,7 @@ async fn execute(
         }
         Order::Restore { .. } | Order::Recover { .. } => {
             let result = members::execute(control, members, order, consent).await?;
-            migrations.forget_drains(control).await;
+            migrations.forget_drains().await;
             return Ok(result);
         }
         order => return execute_on_groups(control, migrations, order, consent).await,

@@ -11,7 +11,7 @@ use coordinator::codis3::Proxy;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::clients::observer::{Observer, PERIOD};
-use crate::clients::servers::{Observed, Servers};
+use crate::clients::servers::Observed;
 use crate::control::Control;
 use crate::events::now;
 use crate::operations::members::Members;
@@ -20,6 +20,7 @@ const COMPARE_ROUNDS: u64 = 5;
 
 /// The questions of a leader.
 pub(super) struct Polling {
+    control: Rc<Control>,
     observer: Rc<Observer>,
     members: Rc<Members>,
     /// Questions without an answer yet.
@@ -29,21 +30,19 @@ pub(super) struct Polling {
 }
 
 impl Polling {
-    pub(super) fn new(observer: Rc<Observer>, members: Rc<Members>) -> Rc<Self> {
-        Rc::new(Self { observer, members, asked: RefCell::default(), checked: RefCell::default() })
+    pub(super) fn new(control: Rc<Control>, observer: Rc<Observer>, members: Rc<Members>) -> Self {
+        let (asked, checked) = Default::default();
+        Self { control, observer, members, asked, checked }
     }
 
     /// Asks until it is aborted.
-    pub(crate) async fn run(self: Rc<Self>, control: Rc<Control>) {
+    pub(crate) async fn run(self: Rc<Self>) {
+        let control = &self.control;
         let mut ticks = interval(PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for round in 0.. {
             ticks.tick().await;
-            let (proxies, servers) = control.read(|product| {
-                let proxies: Vec<Proxy> = product.proxies().into_iter().cloned().collect();
-                let servers = product.groups().flat_map(|group| &group.servers);
-                (proxies, servers.map(|server| server.addr.clone()).collect::<Vec<_>>())
-            });
+            let (proxies, servers) = (control.all_proxies(), control.all_servers());
             let is_known = |token: &String| proxies.iter().any(|proxy| proxy.token == *token);
             self.observer.begin_round(is_known);
             self.members.retain(is_known);
@@ -51,24 +50,25 @@ impl Polling {
 
             for proxy in proxies {
                 if self.asked.borrow_mut().insert(proxy.token.clone()) {
-                    let (polling, task) = (Rc::clone(&self), Rc::clone(&control));
+                    let polling = Rc::clone(&self);
                     let must_compare = round % COMPARE_ROUNDS == 0;
                     control.spawn(async move {
-                        polling.ask_proxy(&task, &proxy, must_compare).await;
+                        polling.ask_proxy(&proxy, must_compare).await;
                         polling.asked.borrow_mut().remove(&proxy.token);
                     });
                 }
             }
             for addr in servers {
                 if self.asked.borrow_mut().insert(addr.clone()) {
-                    let (polling, task) = (Rc::clone(&self), Rc::clone(&control));
-                    control.spawn(async move { polling.ask_server(&task.servers, &addr).await });
+                    let polling = Rc::clone(&self);
+                    control.spawn(async move { polling.ask_server(&addr).await });
                 }
             }
         }
     }
 
-    async fn ask_server(&self, servers: &Servers, addr: &str) {
+    async fn ask_server(&self, addr: &str) {
+        let servers = &self.control.servers;
         let answer = servers.info(addr).await;
         self.asked.borrow_mut().remove(addr);
         let Ok(info) = answer else { return };
@@ -80,12 +80,12 @@ impl Polling {
         }
     }
 
-    async fn ask_proxy(&self, control: &Control, proxy: &Proxy, must_compare: bool) {
+    async fn ask_proxy(&self, proxy: &Proxy, must_compare: bool) {
         let seen = Instant::now();
-        let answer = control.proxies.stats(proxy).await;
+        let answer = self.control.proxies.stats(proxy).await;
 
         let observed = Observed { answer: answer.clone(), at: now(), seen };
         self.observer.note_proxy(&proxy.token, observed);
-        self.members.attend(control, proxy, answer.as_ref(), must_compare).await;
+        self.members.attend(&self.control, proxy, answer.as_ref(), must_compare).await;
     }
 }

@@ -28,12 +28,12 @@ pub(crate) async fn run(control: Rc<Control>, failover: Rc<Failover>) {
     }
     for turn in 0.. {
         sleep(PERIOD).await;
-        let observers = failover.observers(&control);
+        let observers = failover.observers();
         let since = Instant::now();
         if observers.dashboards.is_empty() || !is_silent_to_one(&control, &observers, turn).await {
             continue;
         }
-        while has_better_dashboard(&control, failover.observers(&control)).await {
+        while has_better_dashboard(&control, failover.observers()).await {
             if since.elapsed() >= control.settings.failover.after {
                 warn!(
                     control.log,

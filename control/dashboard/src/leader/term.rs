@@ -70,8 +70,8 @@ impl Leader {
         let failovers = store.load_document(Document::Failovers).await?;
         let maintained = store.load_document(Document::Maintenance).await?;
         let leased = store.load_document(Document::Leases).await?;
-        let imports = Rc::new(Imports::restore(&store.load_document(Document::Import).await?));
-        let backups = Rc::new(Backups::restore(&store.load_document(Document::Backup).await?));
+        let import = store.load_document(Document::Import).await?;
+        let backup = store.load_document(Document::Backup).await?;
         // Only a document that was read can be replaced.
         store.load_document(Document::ConfirmedRules).await?;
         let store = Rc::new(store);
@@ -85,27 +85,27 @@ impl Leader {
         histories::load(&control).await?;
         let members = Rc::default();
         members::begin(&control, &members).await?;
-        let migrations = Rc::new(Migrations::restore(&migrations, &control));
+        let shared = || Rc::clone(&control);
         let observer = Rc::<Observer>::default();
-        let failover = Failover::new(standby.pause(&control), Rc::clone(&observer));
-        let polling = Polling::new(Rc::clone(&observer), Rc::clone(&members));
-        let (failover, roles) = (Rc::new(failover), Rc::default());
+        let failover =
+            Rc::new(Failover::new(shared(), standby.pause(&control), Rc::clone(&observer)));
+        let polling = Rc::new(Polling::new(shared(), Rc::clone(&observer), Rc::clone(&members)));
         let leader = Rc::new(Self {
-            control: Rc::clone(&control),
+            control: shared(),
             operations: Operations {
-                migrations,
-                imports,
-                backups,
+                migrations: Rc::new(Migrations::restore(shared(), &migrations)),
+                imports: Rc::new(Imports::restore(shared(), &import)),
+                backups: Rc::new(Backups::restore(shared(), &backup)),
                 members,
                 rule_turn: Rc::default(),
             },
             observer,
+            roles: Rc::new(Roles::new(shared(), Rc::clone(&failover))),
             failover,
-            roles,
             health: standby.health(),
         });
         control.spawn(standby.health().run(Rc::clone(&control)));
-        control.spawn(polling.run(Rc::clone(&control)));
+        control.spawn(polling.run());
         if !control.may_act() {
             // INVARIANT G-2: an outdated leader only observes.
             return Ok(leader);
@@ -122,12 +122,12 @@ impl Leader {
         for activity in control.read(Product::activities) {
             info!(control.log, "an operation of an earlier leader is open"; "operation" => %activity, "next" => activity.succession());
         }
-        control.spawn(Rc::clone(&self.operations.migrations).run(shared()));
-        control.spawn(Rc::clone(&self.operations.imports).run(shared()));
-        control.spawn(Rc::clone(&self.operations.backups).run(shared()));
+        control.spawn(Rc::clone(&self.operations.migrations).run());
+        control.spawn(Rc::clone(&self.operations.imports).run());
+        control.spawn(Rc::clone(&self.operations.backups).run());
         control.spawn(promotions::run(shared()));
-        control.spawn(Rc::clone(&self.failover).run(shared()));
-        control.spawn(Rc::clone(&self.roles).run(shared(), Rc::clone(&self.failover)));
+        control.spawn(Rc::clone(&self.failover).run());
+        control.spawn(Rc::clone(&self.roles).run());
         control.spawn(isolation::run(shared(), observer()));
         control.spawn(reachability::run(shared(), Rc::clone(&self.failover)));
         control.spawn(maintenance::run(shared()));
@@ -150,7 +150,7 @@ impl Leader {
         match order {
             Order::Drill { group } => {
                 self.health.refresh(&self.control).await;
-                self.failover.drill(&self.control, group, || self.overview().problems).await
+                self.failover.drill(group, || self.overview().problems).await
             }
             order => {
                 orders::execute_and_note(&self.control, &self.operations, order, user, consent)
@@ -174,8 +174,8 @@ impl Leader {
         );
         problems.extend(in_sync::problems(control, all));
         problems.extend(self.health.problems(control));
-        problems.extend(self.operations.migrations.problems(control));
-        problems.extend(self.operations.imports.problem(control));
+        problems.extend(self.operations.migrations.problems());
+        problems.extend(self.operations.imports.problem());
         problems.extend(sentinels::problem(control).map(|text| Problem::new("sentinels", text)));
         problems.extend(self.observer.read(problems::of_sentinels));
         problems.extend(control.read(|product| problems::of_slots(control, product)));
@@ -191,8 +191,8 @@ impl Leader {
     }
 
     pub(crate) fn overview(&self) -> ProductOverview {
-        let all = self.failover.compare(&self.control, None);
-        let silent_primaries = self.failover.silent_primaries(&self.control, &all);
+        let all = self.failover.compare(None);
+        let silent_primaries = self.failover.silent_primaries(&all);
         ProductOverview {
             wrong_roles: all.values().flat_map(Comparison::wrong_roles).cloned().collect(),
             restart_losses: all
@@ -214,7 +214,7 @@ impl Leader {
             epoch: self.control.epoch(),
             silent_primaries,
             maintained: self.control.maintained.borrow().keys().cloned().collect(),
-            import: self.operations.imports.shown(&self.control),
+            import: self.operations.imports.shown(),
             is_import_finished: self.operations.imports.is_finished(),
             last_backup_ms: self.operations.backups.last_backup.get(),
             failovers: self.control.losses.records(),

@@ -72,8 +72,9 @@ struct Takeover {
     error: Option<String>,
 }
 
-/// See the module.
+/// Finds and replaces dead primaries.
 pub(crate) struct Failover {
+    control: Rc<Control>,
     detector: Detector,
     observer: Rc<Observer>,
 
@@ -86,28 +87,29 @@ pub(crate) struct Failover {
 
 impl Failover {
     /// The detector has what this dashboard has seen before it became the leader.
-    pub(crate) fn new(detector: Detector, observer: Rc<Observer>) -> Self {
+    pub(crate) fn new(control: Rc<Control>, detector: Detector, observer: Rc<Observer>) -> Self {
         let (dashboards, advised, attempts) = Default::default();
-        Self { detector, observer, dashboards, advised, attempts }
+        Self { control, detector, observer, dashboards, advised, attempts }
     }
 
     /// Watches until it is aborted.
-    pub(crate) async fn run(self: Rc<Self>, control: Rc<Control>) {
+    pub(crate) async fn run(self: Rc<Self>) {
+        let control = &self.control;
         if control.settings.failover.mode == FailoverMode::Off {
             return;
         }
-        control.spawn(Rc::clone(&self).dismiss_proxies(Rc::clone(&control)));
-        let (failover, term) = (Rc::clone(&self), Rc::clone(&control));
+        control.spawn(Rc::clone(&self).dismiss_proxies());
+        let failover = Rc::clone(&self);
         control.spawn(async move {
             loop {
-                failover.read_dashboards(&term).await;
+                failover.read_dashboards().await;
                 sleep(DASHBOARDS_PERIOD).await;
             }
         });
         loop {
             let primaries = control.read(watched);
-            let pause = self.detector.round(&primaries, self.observers(&control)).await;
-            if primaries.iter().any(|addr| self.dead_for(&control, addr).is_some()) {
+            let pause = self.detector.round(&primaries, self.observers()).await;
+            if primaries.iter().any(|addr| self.dead_for(addr).is_some()) {
                 control.servers.answered.notify_waiters();
             }
             sleep(pause).await;
@@ -115,14 +117,10 @@ impl Failover {
     }
 
     /// Compares a group or all, with what this dashboard may do.
-    pub(crate) fn compare(
-        &self,
-        control: &Control,
-        only: Option<u16>,
-    ) -> BTreeMap<u16, Comparison> {
+    pub(crate) fn compare(&self, only: Option<u16>) -> BTreeMap<u16, Comparison> {
         let is_wanted = |group: &Group| only.is_none_or(|id| id == group.id);
-        let mut all = histories::compare_groups(control, |group| {
-            is_wanted(group).then(|| self.mandate(control, group, false))
+        let mut all = histories::compare_groups(&self.control, |group| {
+            is_wanted(group).then(|| self.mandate(group, false))
         });
         let lost: BTreeSet<u16> = all
             .iter()
@@ -130,23 +128,19 @@ impl Failover {
             .map(|(id, _)| *id)
             .collect();
         if !lost.is_empty() {
-            all.extend(histories::compare_groups(control, |group| {
-                lost.contains(&group.id).then(|| self.mandate(control, group, true))
+            all.extend(histories::compare_groups(&self.control, |group| {
+                lost.contains(&group.id).then(|| self.mandate(group, true))
             }));
         }
         all
     }
 
     /// The primaries without an answer.
-    pub(crate) fn silent_primaries(
-        &self,
-        control: &Control,
-        all: &BTreeMap<u16, Comparison>,
-    ) -> Vec<SilentPrimary> {
+    pub(crate) fn silent_primaries(&self, all: &BTreeMap<u16, Comparison>) -> Vec<SilentPrimary> {
         let silent = |(group, compared): (&u16, &Comparison)| {
-            let addr = control.primary(*group)?;
+            let addr = self.control.primary(*group)?;
             let silence = self.detector.silence(&addr)?;
-            let is_dead = self.dead_for(control, &addr).is_some();
+            let is_dead = self.dead_for(&addr).is_some();
             Some(SilentPrimary {
                 group: *group,
                 time: silence.time(),
@@ -173,10 +167,10 @@ impl Failover {
     }
 
     /// Adds a dead primary to the event log, once.
-    pub(crate) fn advise(&self, control: &Rc<Control>, group: u16, compared: &Comparison) {
+    pub(crate) fn advise(&self, group: u16, compared: &Comparison) {
+        let control = &self.control;
         let addr = &compared.lineage.primary;
-        let Some(silence) =
-            self.detector.silence(addr).filter(|_| self.dead_for(control, addr).is_some())
+        let Some(silence) = self.detector.silence(addr).filter(|_| self.dead_for(addr).is_some())
         else {
             if compared.primary == PrimaryState::Serving && self.detector.silence(addr).is_none() {
                 self.attempts.borrow_mut().retain(|id, last| *id != group || last.ended.is_none());
@@ -215,17 +209,11 @@ impl Failover {
     }
 
     /// Begins to replace the primary of a group.
-    pub(crate) fn replace(
-        self: &Rc<Self>,
-        control: &Rc<Control>,
-        group: u16,
-        new: &str,
-        cause: Cause,
-    ) {
+    pub(crate) fn replace(self: &Rc<Self>, group: u16, new: &str, cause: Cause) {
         let last = self.attempts.borrow_mut().remove(&group).and_then(|last| last.error);
         self.attempts.borrow_mut().insert(group, Takeover { ended: None, error: last.clone() });
-        let (failover, term, new) = (Rc::clone(self), Rc::clone(control), new.to_owned());
-        control.spawn(async move {
+        let (failover, term, new) = (Rc::clone(self), Rc::clone(&self.control), new.to_owned());
+        self.control.spawn(async move {
             let primary = || term.primary(group).unwrap_or_default();
             let old = primary();
             let done = promotions::promote(&term, group, &new, cause).await;
@@ -246,50 +234,46 @@ impl Failover {
         });
     }
 
-    async fn read_dashboards(&self, control: &Control) {
-        if let Ok(dashboards) = control.store.dashboards().await {
+    async fn read_dashboards(&self) {
+        if let Ok(dashboards) = self.control.store.dashboards().await {
             self.dashboards.replace(dashboards);
         }
     }
 
     /// This dashboard, the others and all proxies.
-    pub(crate) fn observers(&self, control: &Control) -> Observers {
-        let proxies = control.all_proxies();
-        Observers::of(&control.settings.model, &self.dashboards.borrow(), proxies)
+    pub(crate) fn observers(&self) -> Observers {
+        let proxies = self.control.all_proxies();
+        Observers::of(&self.control.settings.model, &self.dashboards.borrow(), proxies)
     }
 
     /// For how long a primary has been silent, if it is dead.
-    fn dead_for(&self, control: &Control, addr: &str) -> Option<Duration> {
+    fn dead_for(&self, addr: &str) -> Option<Duration> {
         let silence = self.detector.silence(addr)?;
         silence
-            .is_dead(control.settings.failover.after + control.graces.of(addr))
+            .is_dead(self.control.settings.failover.after + self.control.graces.of(addr))
             .then(|| silence.time())
     }
 
     /// Obstacles take time to find, so they are only there if the primary is dead, or `has_obstacles`.
-    fn mandate(&self, control: &Control, group: &Group, has_obstacles: bool) -> Mandate {
+    fn mandate(&self, group: &Group, has_obstacles: bool) -> Mandate {
+        let control = &self.control;
         let addr = group.servers.first().map_or("", |server| &server.addr);
-        let dead_for =
-            self.dead_for(control, addr).or_else(|| loading_for(control, group.id, addr));
+        let dead_for = self.dead_for(addr).or_else(|| loading_for(control, group.id, addr));
         let repairs_roles = control.settings.failover.mode != FailoverMode::Off
             && sentinels::responsible(control).is_none();
         let mut mandate = Mandate { repairs_roles, dead_for, ..Mandate::default() };
         if has_obstacles || dead_for.is_some() {
             let observers = self.detector.silence(addr).as_ref().map(Silence::observers);
-            mandate.obstacle_if_lost = self.obstacle(control, group.id, || None);
+            mandate.obstacle_if_lost = self.obstacle(group.id, || None);
             mandate.obstacle_if_dead =
-                self.obstacle(control, group.id, || obstacle_if_dead(control, group.id, observers));
+                self.obstacle(group.id, || obstacle_if_dead(control, group.id, observers));
         }
         mandate
     }
 
     /// Why a failover must not begin now.
-    fn obstacle(
-        &self,
-        control: &Control,
-        group: u16,
-        further: impl FnOnce() -> Option<String>,
-    ) -> Option<String> {
+    fn obstacle(&self, group: u16, further: impl FnOnce() -> Option<String>) -> Option<String> {
+        let control = &self.control;
         let mode = control.settings.failover.mode;
         if let Some(reason) = sentinels::responsible(control) {
             return Some(reason);

@@ -76,8 +76,7 @@ pub(crate) async fn watch(control: Rc<Control>, observer: Rc<Observer>, failover
         let shrinking = changes.iter().filter(|change| change.removes_member());
         let primaries =
             Vec::from_iter(shrinking.map(|change| change.compared.lineage.primary.clone()));
-        let silent =
-            silent_to_most(&control.proxies, &failover.observers(&control), &primaries).await;
+        let silent = silent_to_most(&control.proxies, &failover.observers(), &primaries).await;
         for SetChange { compared, old, new } in changes {
             let lineage = &compared.lineage;
             // INVARIANT I-3: the last answer may be older than the end of the primary.

@@ -22,20 +22,19 @@ use crate::product::{LATER, Operation, Product, Refusal, slot_set};
 
 /// `None`: the order has another subject.
 pub(crate) async fn execute(
-    control: &Control,
     Operations { backups, imports, .. }: &Operations,
     order: &Order,
     consent: Consent,
 ) -> Option<Result<OrderResult, DashboardError>> {
     Some(match order {
-        Order::ReserveKeys { id, is_load } => backups.reserve(control, id, *is_load).await,
-        Order::MarkKeys { id } => backups.mark(control, id).await,
-        Order::ReleaseKeys { id, result } => backups.release(control, id, *result).await,
-        Order::StartImport { sources } => Box::pin(imports.start(control, sources, consent)).await,
-        Order::VerifyImport => imports.verify(control),
-        Order::FinishImport { is_forced: false } => imports.finish(control),
-        Order::FinishImport { is_forced: true } => imports.force(control).await,
-        Order::CancelImport => imports.cancel(control, consent).await,
+        Order::ReserveKeys { id, is_load } => backups.reserve(id, *is_load).await,
+        Order::MarkKeys { id } => backups.mark(id).await,
+        Order::ReleaseKeys { id, result } => backups.release(id, *result).await,
+        Order::StartImport { sources } => Box::pin(imports.start(sources, consent)).await,
+        Order::VerifyImport => imports.verify(),
+        Order::FinishImport { is_forced: false } => imports.finish(),
+        Order::FinishImport { is_forced: true } => imports.force().await,
+        Order::CancelImport => imports.cancel(consent).await,
         _ => return None,
     })
 }

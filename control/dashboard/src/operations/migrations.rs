@@ -50,7 +50,6 @@ use self::drain::Drain;
 pub use self::running::BatchProgress;
 use self::running::Running;
 use crate::control::Control;
-use crate::control::graces::Graces;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::product::{Batch, batch_with_source_user, slot_set};
@@ -61,9 +60,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(3);
 /// How often new migrations are searched without a change.
 const SEARCH_PERIOD: Duration = Duration::from_secs(1);
 
-/// See the module.
-#[derive(Default)]
+/// The migrations of a leader.
 pub(crate) struct Migrations {
+    control: Rc<Control>,
     is_paused: Cell<bool>,
     /// By the target group at the start.
     running: RefCell<BTreeMap<u16, Rc<Running>>>,
@@ -77,7 +76,7 @@ pub(crate) struct Migrations {
     arrived: RefCell<BTreeMap<(u16, u16), BTreeSet<u16>>>,
     /// The size of the largest blocking key of each batch that has one, by [`Running::groups`].
     largest_keys: RefCell<BTreeMap<(u16, u16), u64>>,
-    graces: Rc<Graces>,
+
     /// The group whose leftovers are being deleted outside of a batch.
     cleaned_group: Cell<Option<u16>>,
     /// Why the leftovers of a group cannot be deleted.
@@ -91,7 +90,7 @@ pub(crate) struct Migrations {
 }
 
 /// What every leader needs.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct Stored {
     is_paused: bool,
     keys_per_second: u64,
@@ -120,18 +119,24 @@ impl Migrations {
     }
 
     /// Migrations with the settings of an earlier leader. Damaged ones are ignored.
-    pub(crate) fn restore(stored: &[u8], control: &Control) -> Self {
-        let migrations = Self { graces: Rc::clone(&control.graces), ..Self::default() };
-        if let Ok(stored) = serde_json::from_slice::<Stored>(stored) {
-            migrations.set_paused(stored.is_paused);
-            migrations.set_rates(control, stored.keys_per_second, stored.bytes_per_second);
-            migrations.drains.replace(stored.drains);
-            migrations.run_ids.replace(stored.run_ids);
-            migrations.switches.replace(stored.switches.into_iter().collect());
-            migrations.kept_keys.replace(stored.kept_keys);
-            migrations.largest_keys.replace(stored.largest_keys.into_iter().collect());
+    pub(crate) fn restore(control: Rc<Control>, stored: &[u8]) -> Self {
+        let stored: Stored = serde_json::from_slice(stored).unwrap_or_default();
+        Self {
+            control,
+            is_paused: stored.is_paused.into(),
+            running: RefCell::default(),
+            rates: (stored.keys_per_second, stored.bytes_per_second).into(),
+            consents: RefCell::default(),
+            drains: stored.drains.into(),
+            arrived: RefCell::default(),
+            largest_keys: BTreeMap::from_iter(stored.largest_keys).into(),
+            cleaned_group: Cell::default(),
+            leftover_errors: RefCell::default(),
+            run_ids: stored.run_ids.into(),
+            switches: BTreeMap::from_iter(stored.switches).into(),
+            kept_keys: stored.kept_keys.into(),
+            user_deletions: Default::default(),
         }
-        migrations
     }
 
     /// The settings for the next leader.
@@ -155,10 +160,10 @@ impl Migrations {
     }
 
     /// Limits the keys and bytes per second of each batch; 0: no limit.
-    pub(crate) fn set_rates(&self, control: &Control, keys_per_second: u64, bytes_per_second: u64) {
+    pub(crate) fn set_rates(&self, keys_per_second: u64, bytes_per_second: u64) {
         self.rates.set((keys_per_second, bytes_per_second));
         for running in self.running.borrow().values() {
-            let options = self.options_of(control, &running.progress.borrow().slots);
+            let options = self.options_of(&running.progress.borrow().slots);
             running.has_new_rates.set(true);
             running.limits.set_rates(options.keys_per_second, options.bytes_per_second);
         }
@@ -194,20 +199,18 @@ impl Migrations {
     }
 
     /// Starts batches until it is aborted.
-    pub(crate) async fn run(self: Rc<Self>, control: Rc<Control>) {
-        control.spawn(Rc::clone(&self).follow_up(Rc::clone(&control)));
-        control.spawn(Rc::clone(&self).clean_up(Rc::clone(&control)));
+    pub(crate) async fn run(self: Rc<Self>) {
+        self.control.spawn(Rc::clone(&self).follow_up());
+        self.control.spawn(Rc::clone(&self).clean_up());
         loop {
-            let changed = control.changed.notified();
-            while let Some(batch) = self.next(&control) {
-                let (migrations, control) = (Rc::clone(&self), Rc::clone(&control));
-                let running = self.begin(&batch, &control);
-                let term = Rc::clone(&control);
-                term.spawn(async move {
+            let changed = self.control.changed.notified();
+            while let Some(batch) = self.next() {
+                let (migrations, running) = (Rc::clone(&self), self.begin(&batch));
+                self.control.spawn(async move {
                     tokio::select! {
                         biased;
-                        () = migrations.migrate(&control, batch, &running) => {}
-                        () = migrations.renew_graces(&control, &running) => {}
+                        () = migrations.migrate(batch, &running) => {}
+                        () = migrations.renew_graces(&running) => {}
                     }
                 });
             }
@@ -216,11 +219,11 @@ impl Migrations {
     }
 
     /// Continues drains, and notes migrations whose remaining slots were cancelled.
-    async fn follow_up(self: Rc<Self>, control: Rc<Control>) {
+    async fn follow_up(self: Rc<Self>) {
         loop {
-            let changed = control.changed.notified();
-            self.note_arrivals(&control).await;
-            self.continue_drains(&control).await;
+            let changed = self.control.changed.notified();
+            self.note_arrivals().await;
+            self.continue_drains().await;
             let _ = timeout(SEARCH_PERIOD, changed).await;
         }
     }
@@ -231,7 +234,8 @@ impl Migrations {
         groups.chain(self.cleaned_group.get()).filter(|group| *group != 0).collect()
     }
 
-    fn next(&self, control: &Control) -> Option<Batch> {
+    fn next(&self) -> Option<Batch> {
+        let control = &self.control;
         // The targets of a copy count as one batch.
         let sources = self
             .progress()
@@ -245,18 +249,15 @@ impl Migrations {
         control.read(|product| product.next_batch(&busy, slots_max))
     }
 
-    fn begin(&self, batch: &Batch, control: &Rc<Control>) -> Rc<Running> {
-        let running = Rc::new(Running::new(
-            batch,
-            self.is_paused.get(),
-            &self.options_of(control, &batch.slots),
-            control,
-        ));
+    fn begin(&self, batch: &Batch) -> Rc<Running> {
+        let options = self.options_of(&batch.slots);
+        let running = Rc::new(Running::new(batch, self.is_paused.get(), &options, &self.control));
         self.running.borrow_mut().insert(batch.target, Rc::clone(&running));
         running
     }
 
-    async fn migrate(&self, control: &Rc<Control>, mut batch: Batch, running: &Rc<Running>) {
+    async fn migrate(&self, mut batch: Batch, running: &Rc<Running>) {
+        let control = &self.control;
         let (slots, key) = (slot_set(&batch.slots), batch.target);
         info!(control.log, "slots migrate"; "slots" => %slots, "source" => batch.source,
             "target" => batch.target, "state" => ?batch.state);
@@ -265,7 +266,7 @@ impl Migrations {
         let mut with_user = None;
         loop {
             with_user = with_user.or(control.read(|product| batch_with_source_user(product, key)));
-            match self.step(control, &batch, running).await {
+            match self.step(&batch, running).await {
                 Ok(Some(next)) => {
                     running.set_error(None);
                     batch = next;
@@ -278,8 +279,7 @@ impl Migrations {
                         "source" => batch.source, "target" => batch.target, "error" => &error);
                     running.set_error(Some(error));
                     let checked = async {
-                        let checked =
-                            self.check_servers(control, &[batch.source, batch.target]).await;
+                        let checked = self.check_servers(&[batch.source, batch.target]).await;
                         running.do_servers_answer.set(checked.is_ok());
                     };
                     tokio::join!(biased; checked, sleep(RETRY_DELAY));
@@ -289,8 +289,8 @@ impl Migrations {
         if let Some(ends) = with_user {
             self.user_deletions.delete(control, ends).await;
         }
-        self.forget_blocking_keys(control, running).await;
-        self.note_arrivals(control).await;
+        self.forget_blocking_keys(running).await;
+        self.note_arrivals().await;
         self.running.borrow_mut().remove(&key);
         running.report_evictions().await;
         if let [all @ (1..), different] = running.compared.get()

@@ -51,9 +51,10 @@ pub(crate) struct RoleAttempt {
     pub(crate) unsaved: Option<String>,
 }
 
-/// See the module.
-#[derive(Default)]
+/// Repairs the roles of servers.
 pub(crate) struct Roles {
+    control: Rc<Control>,
+    failover: Rc<Failover>,
     /// The groups that have a task.
     busy: RefCell<BTreeSet<u16>>,
     /// The replicas that are being parked.
@@ -63,19 +64,25 @@ pub(crate) struct Roles {
 }
 
 impl Roles {
+    pub(crate) fn new(control: Rc<Control>, failover: Rc<Failover>) -> Self {
+        let (busy, parking, attempts) = Default::default();
+        Self { control, failover, busy, parking, attempts }
+    }
+
     /// The last change of a server's role.
     pub(crate) fn attempt(&self, addr: &str) -> Option<RoleAttempt> {
         self.attempts.borrow().get(addr).cloned()
     }
 
     /// Compares and repairs until it is aborted.
-    pub(crate) async fn run(self: Rc<Self>, control: Rc<Control>, failover: Rc<Failover>) {
+    pub(crate) async fn run(self: Rc<Self>) {
+        let control = &self.control;
         loop {
             let (changed, answered) =
                 (control.changed.notified(), control.servers.answered.notified());
             let begun = Instant::now();
             if control.may_act() {
-                self.start_tasks(&control, &failover);
+                self.start_tasks();
             }
             // With hundreds of groups, the other tasks still get most of the time.
             let pause = (begun.elapsed() * 8).clamp(MERGE_TIME, IDLE_PERIOD / 2);
@@ -91,23 +98,23 @@ impl Roles {
         }
     }
 
-    fn start_tasks(self: &Rc<Self>, control: &Rc<Control>, failover: &Rc<Failover>) {
-        let all = failover.compare(control, None);
+    fn start_tasks(self: &Rc<Self>) {
+        let control = &self.control;
+        let all = self.failover.compare(None);
         self.attempts.borrow_mut().retain(|addr, _| control.servers.last().contains_key(addr));
         let removed = control.histories.groups().into_iter().filter(|id| !all.contains_key(id));
         let is_open = |(id, compared): &(&u16, &Comparison)| {
-            failover.advise(control, **id, compared);
-            self.park(control, **id, compared);
+            self.failover.advise(**id, compared);
+            self.park(**id, compared);
             compared.lineage != control.histories.of(**id)
-                || compared.steps.iter().any(|step| self.is_due(failover, **id, compared, step))
+                || compared.steps.iter().any(|step| self.is_due(**id, compared, step))
         };
         for id in all.iter().filter(is_open).map(|(id, _)| *id).chain(removed) {
             if self.busy.borrow_mut().insert(id) {
-                let (roles, term, failover) =
-                    (Rc::clone(self), Rc::clone(control), Rc::clone(failover));
+                let roles = Rc::clone(self);
                 control.spawn(async move {
-                    if let Err(error) = roles.reconcile(&term, &failover, id).await {
-                        warn!(term.log, "cannot store the state of a group"; "group" => id, "error" => %error);
+                    if let Err(error) = roles.reconcile(id).await {
+                        warn!(roles.control.log, "cannot store the state of a group"; "group" => id, "error" => %error);
                         sleep(RETRY_DELAY).await;
                     }
                     roles.busy.borrow_mut().remove(&id);
@@ -118,7 +125,7 @@ impl Roles {
 
     /// Parks replicas at once, because a restarted primary sends its snapshot after some seconds. The task of the group may
     /// wait for the coordinator meanwhile.
-    fn park(self: &Rc<Self>, control: &Rc<Control>, id: u16, compared: &Comparison) {
+    fn park(self: &Rc<Self>, id: u16, compared: &Comparison) {
         for step in &compared.steps {
             let RoleStep::Park(addr) = step else { continue };
             let has_failed = self
@@ -129,39 +136,35 @@ impl Roles {
             }
             // The event of the failover is enough.
             let is_noted = !compared.steps.iter().any(|step| matches!(step, RoleStep::TakeOver(_)));
-            let (roles, term, addr) = (Rc::clone(self), Rc::clone(control), addr.clone());
-            control.spawn(async move {
-                let action = roles.change(&term, id, &addr, NewRole::Parked).await;
+            let (roles, addr) = (Rc::clone(self), addr.clone());
+            self.control.spawn(async move {
+                let action = roles.change(id, &addr, NewRole::Parked).await;
                 roles.parking.borrow_mut().remove(&addr);
-                note(&term, id, action.filter(|_| is_noted));
+                note(&roles.control, id, action.filter(|_| is_noted));
             });
         }
     }
 
-    fn is_due(&self, failover: &Failover, id: u16, compared: &Comparison, step: &RoleStep) -> bool {
+    fn is_due(&self, id: u16, compared: &Comparison, step: &RoleStep) -> bool {
         let addr = match step {
             RoleStep::Park(_) => return false,
             RoleStep::Follow(addr) | RoleStep::Refill(addr) => addr,
             RoleStep::Lead => &compared.lineage.primary,
             RoleStep::Mark(..) => return true,
-            RoleStep::TakeOver(_) | RoleStep::Adopt(_) => return failover.is_due(id),
+            RoleStep::TakeOver(_) | RoleStep::Adopt(_) => return self.failover.is_due(id),
         };
         self.attempt(addr).is_none_or(|last| last.at.elapsed() >= RETRY_DELAY)
     }
 
     /// Takes the steps of a group.
-    async fn reconcile(
-        &self,
-        control: &Rc<Control>,
-        failover: &Rc<Failover>,
-        id: u16,
-    ) -> Result<(), DashboardError> {
+    async fn reconcile(&self, id: u16) -> Result<(), DashboardError> {
+        let control = &self.control;
         let due = || {
             let compared =
-                failover.compare(control, Some(id)).remove(&id).filter(|_| control.may_act());
-            let steps = compared.iter().flat_map(|one| {
-                one.steps.iter().filter(|step| self.is_due(failover, id, one, step))
-            });
+                self.failover.compare(Some(id)).remove(&id).filter(|_| control.may_act());
+            let steps = compared
+                .iter()
+                .flat_map(|one| one.steps.iter().filter(|step| self.is_due(id, one, step)));
             steps.cloned().collect::<Vec<_>>()
         };
         histories::refresh(control, id).await;
@@ -174,7 +177,7 @@ impl Roles {
         for step in &steps {
             // Each step takes time, in which the group can change.
             if due().contains(step) {
-                self.take(control, failover, id, step).await?;
+                self.take(id, step).await?;
             }
         }
         if steps.iter().any(|step| matches!(step, RoleStep::Follow(_))) {
@@ -184,19 +187,14 @@ impl Roles {
         Ok(())
     }
 
-    async fn take(
-        &self,
-        control: &Rc<Control>,
-        failover: &Rc<Failover>,
-        id: u16,
-        step: &RoleStep,
-    ) -> Result<(), DashboardError> {
+    async fn take(&self, id: u16, step: &RoleStep) -> Result<(), DashboardError> {
+        let control = &self.control;
         let primary = control.primary(id).unwrap_or_default();
         match step {
             // See `park`.
             RoleStep::Park(_) => {}
             RoleStep::Follow(addr) => {
-                note(control, id, self.change(control, id, addr, NewRole::Replica(&primary)).await);
+                note(control, id, self.change(id, addr, NewRole::Replica(&primary)).await);
             }
             RoleStep::Refill(addr) => {
                 requests::refill(control, addr).await?;
@@ -209,23 +207,18 @@ impl Roles {
                 );
             }
             RoleStep::Lead => {
-                note(control, id, self.change(control, id, &primary, NewRole::Primary).await);
+                note(control, id, self.change(id, &primary, NewRole::Primary).await);
             }
             RoleStep::Mark(addr, state) => return mark(control, id, addr, *state).await,
-            RoleStep::TakeOver(addr) => failover.replace(control, id, addr, Cause::Dead),
-            RoleStep::Adopt(addr) => failover.replace(control, id, addr, Cause::Swapped),
+            RoleStep::TakeOver(addr) => self.failover.replace(id, addr, Cause::Dead),
+            RoleStep::Adopt(addr) => self.failover.replace(id, addr, Cause::Swapped),
         }
         Ok(())
     }
 
     /// Gives a server a role, unless it or its group has changed since the comparison. Returns the text for the event log.
-    async fn change(
-        &self,
-        control: &Control,
-        id: u16,
-        addr: &str,
-        role: NewRole<'_>,
-    ) -> Option<String> {
+    async fn change(&self, id: u16, addr: &str, role: NewRole<'_>) -> Option<String> {
+        let control = &self.control;
         let seen = control.servers.last().get(addr).and_then(|last| last.state.clone())?;
         let group = || control.read(|product| product.group(id).cloned()).unwrap_or_default();
         let before = group();

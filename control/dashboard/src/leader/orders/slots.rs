@@ -17,13 +17,11 @@ pub(super) async fn execute(
 ) -> Result<OrderResult, DashboardError> {
     let defaults = admin_api::moves::MoveOptions::default();
     let request = async |slots: &[(u16, u16)], allow| {
-        migrations.request(control, slots, allow, &defaults, consent).await
+        migrations.request(slots, allow, &defaults, consent).await
     };
     match order {
         Order::Migrate { slots, allow, options } => {
-            migrations
-                .request(control, &slots, allow, &options.unwrap_or_default(), consent)
-                .await?;
+            migrations.request(&slots, allow, &options.unwrap_or_default(), consent).await?;
         }
         Order::CheckMigrations { slots, allow } => {
             migrations.check_targets(&slots)?;
@@ -39,18 +37,18 @@ pub(super) async fn execute(
         }
         Order::CancelMigrations { slots } => cancel(control, migrations, &slots).await?,
         Order::DrainGroup { group, allow } => {
-            migrations.drain(control, group, allow, consent).await?;
+            migrations.drain(group, allow, consent).await?;
         }
-        Order::CancelDrain { group } => migrations.cancel_drain(control, group).await?,
+        Order::CancelDrain { group } => migrations.cancel_drain(group).await?,
         Order::DeleteStrayKeys { slots } => {
-            migrations.delete_stray_keys(control, &slots, consent).await?;
+            migrations.delete_stray_keys(&slots, consent).await?;
         }
         Order::PauseMigrations { is_paused } => {
             migrations.set_paused(is_paused);
             control.store_document(Document::Migrations, migrations.encode()).await?;
         }
         Order::LimitMigrations { keys_per_second, bytes_per_second } => {
-            migrations.set_rates(control, keys_per_second, bytes_per_second);
+            migrations.set_rates(keys_per_second, bytes_per_second);
             control.store_document(Document::Migrations, migrations.encode()).await?;
         }
         Order::Assign { slots } => assign(control, migrations, &slots, consent).await?,
@@ -76,7 +74,7 @@ async fn cancel(
     control.read(|product| product.withdraw_migrations(slots))?;
     // A drain would request the migrations again.
     for group in control.read(|product| migrations.drains_of(product, slots)) {
-        migrations.end_drain(control, group).await?;
+        migrations.end_drain(group).await?;
     }
     let withdrawn = control.change(|product| product.withdraw_migrations(slots)).await?;
     if !migrations.cancel(slots) && withdrawn.is_empty() {

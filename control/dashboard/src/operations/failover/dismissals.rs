@@ -20,20 +20,20 @@ use crate::control::Control;
 
 impl Failover {
     /// Runs until it is aborted.
-    pub(super) async fn dismiss_proxies(self: Rc<Self>, control: Rc<Control>) {
+    pub(super) async fn dismiss_proxies(self: Rc<Self>) {
+        let control = &self.control;
         #[cfg(feature = "sim")]
         if crate::sim::has_defect(crate::sim::Defect::KeptLease) {
             return;
         }
         loop {
-            while !has_failover(&control) {
+            while !has_failover(control) {
                 control.changed.notified().await;
             }
-            let blocking = self.blocking_proxies(&control);
+            let blocking = self.blocking_proxies();
             let addrs = Vec::from_iter(blocking.iter().map(|proxy| proxy.admin_addr.clone()));
             let answers =
-                ask_observers(&control.proxies, self.observers(&control), &addrs, Ports::Admin)
-                    .await;
+                ask_observers(&control.proxies, self.observers(), &addrs, Ports::Admin).await;
             for proxy in blocking {
                 // After an error, the next round tries again.
                 if answers.silent_to(&proxy.admin_addr) * 2 > answers.known
@@ -48,7 +48,8 @@ impl Failover {
     }
 
     /// The proxies that do not answer the leader, and may have a lease.
-    fn blocking_proxies(&self, control: &Control) -> Vec<Proxy> {
+    fn blocking_proxies(&self) -> Vec<Proxy> {
+        let control = &self.control;
         let is_blocking = |proxy: &&Proxy| {
             let token = &proxy.token;
             control.leases.is_bound(token)

@@ -25,18 +25,18 @@ impl Failover {
     /// Describes the failover of a group, with its problems.
     pub(crate) async fn drill(
         &self,
-        control: &Control,
+
         group: u16,
         problems: impl FnOnce() -> Vec<Problem>,
     ) -> Result<OrderResult, DashboardError> {
+        let control = &self.control;
         let known = control.read(|product| product.existing_group(group).cloned())?;
         let Some(primary) = known.servers.first().map(|server| server.addr.clone()) else {
             return Err(Refusal::new(format!("group {group} has no server")).into());
         };
         // Without those that have just stopped.
-        self.read_dashboards(control).await;
-        let answers =
-            self.detector.ask(std::slice::from_ref(&primary), self.observers(control)).await;
+        self.read_dashboards().await;
+        let answers = self.detector.ask(std::slice::from_ref(&primary), self.observers()).await;
         let needed = answers.known / 2 + 1;
         let mut lines = vec![format!("if the primary {primary} of group {group} died now:")];
         lines.push(format!(
@@ -62,9 +62,8 @@ impl Failover {
                     "- {} would be the new primary; writes that would be lost: {loss}",
                     candidate.addr
                 ));
-                let obstacle = self.obstacle(control, group, || {
-                    obstacle_if_dead(control, group, Some(answers.known))
-                });
+                let obstacle =
+                    self.obstacle(group, || obstacle_if_dead(control, group, Some(answers.known)));
                 let after = control.settings.failover.after;
                 let has_store = problems.iter().all(|one| one.kind != "store");
                 lines.push(match compared.obstacle.clone().or(obstacle) { None if !has_store => "- but only when the store takes its writes".to_owned(),

@@ -35,30 +35,31 @@ struct Reservation {
 }
 
 /// The reservations of commands.
-#[derive(Default)]
 pub(crate) struct Backups {
+    control: Rc<Control>,
     reservations: RefCell<BTreeMap<String, Reservation>>,
     /// The moment of the last backup, in milliseconds since 1970.
     pub(crate) last_backup: Cell<Option<u64>>,
 }
 
 impl Backups {
-    pub(crate) fn restore(stored: &[u8]) -> Self {
-        Self { last_backup: Cell::new(serde_json::from_slice(stored).ok()), ..Self::default() }
+    pub(crate) fn restore(control: Rc<Control>, stored: &[u8]) -> Self {
+        let last_backup = Cell::new(serde_json::from_slice(stored).ok());
+        Self { control, reservations: RefCell::default(), last_backup }
     }
 
     /// Ends the reservations that were not extended, until it is aborted.
-    pub(crate) async fn run(self: Rc<Self>, control: Rc<Control>) {
+    pub(crate) async fn run(self: Rc<Self>) {
         loop {
             sleep(EXPIRY_PERIOD).await;
-            self.retain(&control, |_, reservation| reservation.until > Instant::now());
+            self.retain(|_, reservation| reservation.until > Instant::now());
         }
     }
 
-    fn retain(&self, control: &Control, is_kept: impl Fn(&str, &Reservation) -> bool) {
+    fn retain(&self, is_kept: impl Fn(&str, &Reservation) -> bool) {
         let mut all = self.reservations.borrow_mut();
         all.retain(|id, reservation| is_kept(id, reservation));
-        control.set_reserved(all.values().map(|reservation| reservation.activity).collect());
+        self.control.set_reserved(all.values().map(|reservation| reservation.activity).collect());
     }
 
     fn layout(&self, id: &str) -> Result<KeyLayout, Refusal> {
@@ -70,10 +71,11 @@ impl Backups {
 
     pub(super) async fn reserve(
         &self,
-        control: &Control,
+
         id: &str,
         is_load: bool,
     ) -> Result<OrderResult, DashboardError> {
+        let control = &self.control;
         if id.len() > ID_BYTES_MAX {
             return Err(Refusal::new(format!("an id has at most {ID_BYTES_MAX} bytes")).into());
         }
@@ -88,7 +90,7 @@ impl Backups {
             self.reservations
                 .borrow_mut()
                 .insert(id.to_owned(), Reservation { until, activity, layout: layout.clone() });
-            self.retain(control, |_, _| true);
+            self.retain(|_, _| true);
         };
         let begin = || {
             control.admit(operation)?;
@@ -106,11 +108,8 @@ impl Backups {
     }
 
     /// INVARIANT D-15.
-    pub(super) async fn mark(
-        &self,
-        control: &Control,
-        id: &str,
-    ) -> Result<OrderResult, DashboardError> {
+    pub(super) async fn mark(&self, id: &str) -> Result<OrderResult, DashboardError> {
+        let control = &self.control;
         let layout = self.layout(id)?;
         let of_server = |error: transfer::TransferError| DashboardError::Server(error.to_string());
         // The snapshots have begun, so a later restart fails the backup.
@@ -133,10 +132,11 @@ impl Backups {
 
     pub(super) async fn release(
         &self,
-        control: &Control,
+
         id: &str,
         result: Option<KeysResult>,
     ) -> Result<OrderResult, DashboardError> {
+        let control = &self.control;
         let ended = async {
             match result {
                 Some(KeysResult::Saved(time)) => {
@@ -164,7 +164,7 @@ impl Backups {
             Ok(OrderResult::Done)
         };
         let ended = ended.await;
-        self.retain(control, |other, _| other != id);
+        self.retain(|other, _| other != id);
         ended
     }
 }

@@ -92,9 +92,9 @@ struct Wishes {
     stops: usize,
 }
 
-/// See the module.
-#[derive(Default)]
+/// The import of a leader, if any.
 pub(crate) struct Imports {
+    control: Rc<Control>,
     record: RefCell<ImportRecord>,
     owner: Cell<KeyOwner>,
     report: RefCell<ImportReport>,
@@ -161,10 +161,20 @@ impl ImportRecord {
 }
 
 impl Imports {
-    pub(crate) fn restore(stored: &[u8]) -> Self {
+    pub(crate) fn restore(control: Rc<Control>, stored: &[u8]) -> Self {
+        let record = RefCell::new(serde_json::from_slice(stored).unwrap_or_default());
+        let (owner, report, frozen_report, counting_since, lags_ms, wishes, turn) =
+            Default::default();
         Self {
-            record: RefCell::new(serde_json::from_slice(stored).unwrap_or_default()),
-            ..Self::default()
+            control,
+            record,
+            owner,
+            report,
+            frozen_report,
+            counting_since,
+            lags_ms,
+            wishes,
+            turn,
         }
     }
 
@@ -173,23 +183,24 @@ impl Imports {
     }
 
     /// What operators see. It never has more access than the proxies.
-    pub(crate) fn shown(&self, control: &Control) -> Option<ImportReport> {
-        self.frozen_report
-            .borrow()
-            .upgrade()
-            .map_or_else(|| self.report(control), Rc::unwrap_or_clone)
+    pub(crate) fn shown(&self) -> Option<ImportReport> {
+        self.frozen_report.borrow().upgrade().map_or_else(|| self.report(), Rc::unwrap_or_clone)
     }
 
     /// Operators see the current report until the result is dropped.
-    fn freeze_report(&self, control: &Control) -> Rc<Option<ImportReport>> {
-        let report = Rc::new(self.report(control));
+    fn freeze_report(&self) -> Rc<Option<ImportReport>> {
+        let report = Rc::new(self.report());
         self.frozen_report.replace(Rc::downgrade(&report));
         report
     }
 
+    fn running(&self) -> Result<ImportReport, Refusal> {
+        self.report().ok_or_else(|| Refusal::new("no import runs"))
+    }
+
     /// `None`: no import runs.
-    fn report(&self, control: &Control) -> Option<ImportReport> {
-        let access = Some(control.read(Product::access)).filter(|it| !it.is_open())?;
+    fn report(&self) -> Option<ImportReport> {
+        let access = Some(self.control.read(Product::access)).filter(|it| !it.is_open())?;
         let mut report = self.report.borrow().clone();
         (report.given, report.serves_reads) =
             (self.record.borrow().addrs(), access == ClientAccess::ReadOnly);
@@ -215,8 +226,8 @@ impl Imports {
         Some(report)
     }
 
-    pub(crate) fn problem(&self, control: &Control) -> Option<Problem> {
-        let report = self.report(control)?;
+    pub(crate) fn problem(&self) -> Option<Problem> {
+        let report = self.report()?;
         let effect =
             if report.serves_reads { "clients can only read" } else { "clients cannot use keys" };
         Some(match report.error {
@@ -230,8 +241,8 @@ impl Imports {
         })
     }
 
-    async fn store(&self, control: &Control, record: ImportRecord) -> Result<(), DashboardError> {
-        control
+    async fn store(&self, record: ImportRecord) -> Result<(), DashboardError> {
+        self.control
             .store_document(Document::Import, serde_json::to_vec(&record).unwrap_or_default())
             .await?;
         self.record.replace(record);
@@ -248,10 +259,11 @@ impl Imports {
 
     pub(super) async fn start(
         &self,
-        control: &Control,
+
         urls: &[SourceUrl],
         consent: Consent,
     ) -> Result<OrderResult, DashboardError> {
+        let control = &self.control;
         if urls.is_empty() || urls.len() > SOURCES_MAX {
             return Err(Refusal::new(format!("an import has 1 to {SOURCES_MAX} sources")).into());
         }
@@ -263,8 +275,8 @@ impl Imports {
             has_marks: true,
         };
         let given = record.parsed(control)?;
-        if let Some(report) = self.report(control) {
-            return self.retry(control, record, &report, consent).await;
+        if let Some(report) = self.report() {
+            return self.retry(record, &report, consent).await;
         }
         let _turn =
             self.turn.try_lock().map_err(|_| Refusal::new("another import begins or ends"))?;
@@ -292,7 +304,7 @@ impl Imports {
         let risks = attempt::unfollowed(&feeds).into_iter().chain(libraries.first().map(deletion));
         guard::check(consent, risks.reduce(|first, second| format!("{first}; {second}")))?;
         // ORDER: a leader that finds the sources deletes all keys. So they are stored after the last client has written.
-        self.store(control, ImportRecord::default()).await?;
+        self.store(ImportRecord::default()).await?;
         let closed = async {
             close(control, &checked.layout).await?;
             check_empty(&mut targets).await
@@ -304,7 +316,7 @@ impl Imports {
         record.sources.iter_mut().zip(origins.notes).for_each(|(source, notes)| source.1 = notes);
         self.owner.set(KeyOwner::Import);
         self.report.replace(ImportReport { sources: feeds, ..ImportReport::default() });
-        self.store(control, record).await?;
+        self.store(record).await?;
         self.wishes.send_modify(|_| {});
         Ok(OrderResult::Done)
     }
@@ -312,7 +324,7 @@ impl Imports {
     /// The same sources again, perhaps with other passwords, begin the next attempt at once.
     async fn retry(
         &self,
-        control: &Control,
+
         mut record: ImportRecord,
         report: &ImportReport,
         consent: Consent,
@@ -338,31 +350,32 @@ impl Imports {
                 self.owner.set(KeyOwner::Import);
             }
             let mut old = self.record.borrow().clone();
-            running(control, self)?;
+            self.running()?;
             if has_restarts {
                 old.sources.iter_mut().for_each(|(_, notes)| notes.accept_restarts());
             }
             record.allows_unfollowed |= old.allows_unfollowed;
             record.has_marks = old.has_marks;
             record.sources.iter_mut().zip(old.sources).for_each(|(new, old)| new.1 = old.1);
-            self.store(control, record).await?;
+            self.store(record).await?;
             let mut report = self.report.borrow_mut();
             (report.error, report.is_stuck) = (None, false);
         }
         Ok(OrderResult::Done)
     }
 
-    pub(super) fn verify(&self, control: &Control) -> Result<OrderResult, DashboardError> {
-        Ok(OrderResult::Text(self.request(control, Task::Verify)?))
+    pub(super) fn verify(&self) -> Result<OrderResult, DashboardError> {
+        Ok(OrderResult::Text(self.request(Task::Verify)?))
     }
 
-    pub(super) fn finish(&self, control: &Control) -> Result<OrderResult, DashboardError> {
-        Ok(OrderResult::Text(self.request(control, Task::Finish { is_forced: false })?))
+    pub(super) fn finish(&self) -> Result<OrderResult, DashboardError> {
+        Ok(OrderResult::Text(self.request(Task::Finish { is_forced: false })?))
     }
 
     /// Returns the id of the result.
-    fn request(&self, control: &Control, task: Task) -> Result<String, Refusal> {
-        let report = running(control, self)?;
+    fn request(&self, task: Task) -> Result<String, Refusal> {
+        let control = &self.control;
+        let report = self.running()?;
         let obstacle = match (report.phase, report.error) {
             (ImportPhase::Verifying | ImportPhase::Finishing, _) => {
                 "another `verify` or `finish` runs".to_owned()
@@ -378,8 +391,9 @@ impl Imports {
         Err(Refusal::new(obstacle))
     }
 
-    pub(super) async fn force(&self, control: &Control) -> Result<OrderResult, DashboardError> {
-        if self.request(control, Task::Finish { is_forced: true }).is_ok() {
+    pub(super) async fn force(&self) -> Result<OrderResult, DashboardError> {
+        let control = &self.control;
+        if self.request(Task::Finish { is_forced: true }).is_ok() {
             let mut wishes = self.wishes.subscribe();
             // The product is opened in any case.
             let _ = timeout(FORCE_TIME, wishes.wait_for(|it| it.task.is_none())).await;
@@ -390,7 +404,7 @@ impl Imports {
                 ));
             }
         }
-        let check_complete = || match running(control, self)?.serves_reads
+        let check_complete = || match self.running()?.serves_reads
             || self.owner.get() == KeyOwner::Clients
         {
             true => Ok(()),
@@ -401,60 +415,53 @@ impl Imports {
         check_complete()?;
         let _turn = self.stop().await;
         check_complete()?;
-        self.open(&CheckedLayout::of(control).await?, control, true).await?;
+        self.open(&CheckedLayout::of(control).await?, true).await?;
         Ok(OrderResult::Text(
             "the product is open for writes, without the last changes of the sources".to_owned(),
         ))
     }
 
-    pub(super) async fn cancel(
-        &self,
-        control: &Control,
-        consent: Consent,
-    ) -> Result<OrderResult, DashboardError> {
-        let rest = match running(control, self)?.error {
+    pub(super) async fn cancel(&self, consent: Consent) -> Result<OrderResult, DashboardError> {
+        let control = &self.control;
+        let rest = match self.running()?.error {
             Some(error) => format!("They may be the only copy: {error}"),
             None => "The sources keep theirs".to_owned(),
         };
         let risk = format!("all keys and functions of the product would be deleted. {rest}");
         guard::check(consent, Some(risk))?;
         let _turn = self.stop().await;
-        running(control, self)?;
+        self.running()?;
         let checked = CheckedLayout::of(control).await?;
         let context = checked.primaries.context();
         let mut targets = checked.connect().await.map_err(of_server)?;
         // INVARIANT D-14.
         close(control, &checked.layout).await?;
-        self.store(control, ImportRecord::default()).await?;
+        self.store(ImportRecord::default()).await?;
         targets.clear(&context).await.map_err(of_server)?;
-        self.open(&checked, control, false).await.map(|()| OrderResult::Done)
+        self.open(&checked, false).await.map(|()| OrderResult::Done)
     }
 
     /// Also removes the passwords of the sources from the store.
     async fn open(
         &self,
         checked: &CheckedLayout<'_>,
-        control: &Control,
         is_finished: bool,
     ) -> Result<(), DashboardError> {
+        let control = &self.control;
         // INVARIANT D-14, D-16.
         let mut targets = checked.connect().await.map_err(of_server)?;
         control.confirm_term().await?;
         let replicas = |group| control.awaited_replicas(group, Side::Target);
         targets.unmark(&checked.primaries.context(), replicas).await.map_err(of_server)?;
         check_layout(control, &checked.layout)?;
-        let _frozen = self.freeze_report(control);
+        let _frozen = self.freeze_report();
         control.change(|_| Ok(vec![ProductChange::Access(ClientAccess::Open)])).await?;
         let record = ImportRecord { is_finished, ..ImportRecord::default() };
         self.record.replace(record.clone());
         self.report.take();
-        self.store(control, record).await?;
+        self.store(record).await?;
         control.send_settings().await
     }
-}
-
-fn running(control: &Control, imports: &Imports) -> Result<ImportReport, Refusal> {
-    imports.report(control).ok_or_else(|| Refusal::new("no import runs"))
 }
 
 async fn check_empty(targets: &mut ImportTargets) -> Result<(), DashboardError> {

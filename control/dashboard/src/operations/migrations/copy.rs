@@ -42,29 +42,30 @@ impl Migrations {
     /// Copies the slots of a pending batch, and all others of its source.
     pub(super) async fn copy(
         &self,
-        control: &Rc<Control>,
+
         batch: &Batch,
         running: &Rc<Running>,
     ) -> Result<Copied, DashboardError> {
+        let control = &self.control;
         let mut batches = control.read(|product| pending_batches(product, batch));
         let Some(all) = batches.extract_if(.., |one| one.target == batch.target).next() else {
             return Ok(Copied::Ended);
         };
-        let first = self.choose(control, all, running).await?;
+        let first = self.choose(all, running).await?;
         if !first.transfer.is_copy() {
             running.end_copy(batch);
             return check_fallback(control, batch, &first.transfer).await.map(|()| Copied::No);
         }
-        self.prepare_part(control, &first).await?;
+        self.prepare_part(&first).await?;
         let mut parts = vec![first];
         // A target that fails must not stop the others again.
         if !running.has_failed_copy.get() {
-            self.add_parts(control, batches, &mut parts).await;
+            self.add_parts(batches, &mut parts).await;
         }
         running.set_error(None);
-        let copied = Box::pin(switch(self, control, &parts)).await;
+        let copied = Box::pin(self.switch(&parts)).await;
         running.set_error(copied.as_ref().err().map(ToString::to_string));
-        self.end_copy(control, &parts, matches!(copied, Ok(true))).await;
+        self.end_copy(&parts, matches!(copied, Ok(true))).await;
         let Err(error) = copied else { return Ok(Copied::Ended) };
         warn!(control.log, "a copy has failed, and starts again later"; "source" => batch.source, "error" => %error);
         running.report_evictions().await;
@@ -82,14 +83,14 @@ impl Migrations {
     }
 
     async fn choose<'c>(
-        &self,
-        control: &'c Control,
+        &'c self,
+
         batch: Batch,
         running: &Rc<Running>,
     ) -> Result<CopyPart<'c>, DashboardError> {
-        let primaries = control.check_primaries([batch.source, batch.target]).await?;
+        let primaries = self.control.check_primaries([batch.source, batch.target]).await?;
         let transfer = self
-            .transfer(control, &primaries, &batch, running)
+            .transfer(&primaries, &batch, running)
             .ok_or_else(|| of_server("the slots are offline"))?;
         let transfer = transfer
             .with_limits(Rc::clone(&running.limits))
@@ -99,42 +100,34 @@ impl Migrations {
         Ok(CopyPart { primaries, batch, running: Rc::clone(running), transfer })
     }
 
-    async fn prepare_part(
-        &self,
-        control: &Rc<Control>,
-        part: &CopyPart<'_>,
-    ) -> Result<(), DashboardError> {
+    async fn prepare_part(&self, part: &CopyPart<'_>) -> Result<(), DashboardError> {
+        let control = &self.control;
         let CopyPart { batch, running, transfer, .. } = part;
         // The mark of this switch would also apply to an unfinished copy in the other direction, and could keep its keys.
         if control.read(|product| leftovers_in(product, batch.source).contains_key(&batch.target)) {
-            let _ = self.delete_leftovers(control, batch.source, Some(batch.target)).await;
+            let _ = self.delete_leftovers(batch.source, Some(batch.target)).await;
         }
         running.begin_copy(batch, estimate_keys(control, batch).await);
 
-        self.handle_stray_keys(control, transfer, running).await?;
-        self.note_processes(control, transfer).await?;
+        self.handle_stray_keys(transfer, running).await?;
+        self.note_processes(transfer).await?;
         with_target(control, batch, transfer.clone()).prepare_copy().await.map_err(of_server)
     }
 
     /// Adds the batches whose targets are free and ready. The others begin later, on their own.
-    async fn add_parts<'c>(
-        &self,
-        control: &'c Rc<Control>,
-        batches: Vec<Batch>,
-        parts: &mut Vec<CopyPart<'c>>,
-    ) {
+    async fn add_parts<'c>(&'c self, batches: Vec<Batch>, parts: &mut Vec<CopyPart<'c>>) {
         for batch in batches {
             if self.busy_groups().contains(&batch.target)
-                || !control.read(|product| can_begin(product, &batch))
+                || !self.control.read(|product| can_begin(product, &batch))
             {
                 continue;
             }
-            let (running, target) = (self.begin(&batch, control), batch.target);
+            let (running, target) = (self.begin(&batch), batch.target);
             let prepared = async {
-                self.delete_leftovers(control, target, Some(batch.source)).await?;
-                let part = self.choose(control, batch, &running).await?;
+                self.delete_leftovers(target, Some(batch.source)).await?;
+                let part = self.choose(batch, &running).await?;
                 match part.transfer.is_copy() {
-                    true => self.prepare_part(control, &part).await.map(|()| Some(part)),
+                    true => self.prepare_part(&part).await.map(|()| Some(part)),
                     false => Ok(None),
                 }
             };
@@ -145,23 +138,98 @@ impl Migrations {
         }
     }
 
+    /// Copies the slots and switches them. False if the product has changed meanwhile.
+    async fn switch(&self, parts: &[CopyPart<'_>]) -> Result<bool, DashboardError> {
+        let control = &self.control;
+        let transfers: Vec<KeyTransfer> = parts.iter().map(|part| part.transfer.clone()).collect();
+        let slots: Vec<u16> = parts.iter().flat_map(|part| part.batch.slots.clone()).collect();
+        let set_hold_error = |error: Option<String>| {
+            parts.iter().for_each(|part| drop(part.running.hold_error.replace(error.clone())));
+        };
+        set_hold_error(None);
+        let mut copy =
+            SlotCopy::connect(&transfers, std::env::temp_dir()).await.map_err(of_server)?;
+        // ORDER: from now on, the copy fails if one of its servers restarts.
+        for part in parts {
+            part.primaries.confirm().await?;
+        }
+        // ORDER: the write checks the epoch. So every later leader finds the connections, and closes them.
+        if !self.store_step((parts, &copy), Step::Begin).await? {
+            return Ok(false);
+        }
+        loop {
+            let Some(()) = while_valid(control, parts, copy.catch_up()).await? else {
+                return Ok(false);
+            };
+
+            let begun = Instant::now();
+            if let Err(error) = control.hold(&slots).await {
+                warn!(control.log, "copied slots cannot switch yet"; "error" => %error);
+                set_hold_error(Some(error.to_string()));
+                continue;
+            }
+            set_hold_error(None);
+            let switched =
+                match while_valid(control, parts, copy.settle(control.release(&slots))).await {
+                    Ok(Some(None)) => continue,
+                    Ok(Some(Some(proofs))) => {
+                        #[cfg(feature = "sim")]
+                        clean_up_early(parts).await;
+                        self.store_step((parts, &copy), Step::Switch(proofs)).await
+                    }
+                    ended => ended.map(|_| false),
+                };
+            // After a failed write, it is not known which group has the slots. The next leader finds out.
+            if !control.has_resigned() {
+                control.release(&slots).await;
+            }
+            info!(control.log, "slots were held for a switch"; "ms" => begun.elapsed().as_millis());
+            return switched;
+        }
+    }
+
+    /// Stores a step of all parts, and the marks of the copy with it: the next leader needs them to delete the leftovers
+    /// (INVARIANT M-7). False if the product has changed meanwhile.
+    async fn store_step(
+        &self,
+        (parts, copy): (&[CopyPart<'_>], &SlotCopy),
+        step: Step,
+    ) -> Result<bool, DashboardError> {
+        for (CopyPart { batch, .. }, mark) in parts.iter().zip(copy.switch_marks()) {
+            self.note_switch((batch.source, batch.target), mark);
+        }
+        let step = match step {
+            Step::Begin => with_copy,
+            Step::Switch(proofs) => {
+                debug_assert_eq!(proofs.len(), parts.len(), "O-3");
+                switched
+            }
+        };
+        let plan = |product: &Product| {
+            let valid = parts.iter().filter(|_| is_valid(&self.control, parts));
+            Ok(valid.flat_map(|part| step(product, &part.batch)).collect())
+        };
+        let marks = [(Document::Migrations, Some(self.encode()))];
+        Ok(!self.control.change_with(&marks, plan).await?.is_empty())
+    }
+
     /// Deletes what a copy has left. If that fails, `leftovers.rs` repeats it.
-    async fn end_copy(&self, control: &Rc<Control>, parts: &[CopyPart<'_>], has_switched: bool) {
+    async fn end_copy(&self, parts: &[CopyPart<'_>], has_switched: bool) {
         let phase = if has_switched { CopyPhase::Cleaning } else { CopyPhase::Discarding };
         for CopyPart { batch, running, .. } in parts {
             running.is_final.set(has_switched);
             running.progress.borrow_mut().copy = Some(phase.into());
             if has_switched {
                 self.add_arrival(batch);
-                info!(control.log, "slots have migrated"; "slots" => %slot_set(&batch.slots), "source" => batch.source,
+                info!(self.control.log, "slots have migrated"; "slots" => %slot_set(&batch.slots), "source" => batch.source,
                     "target" => batch.target, "keys" => running.progress.borrow().keys);
             }
         }
         for (index, CopyPart { batch, .. }) in parts.iter().enumerate() {
             let _ = match has_switched {
-                true if index == 0 => self.delete_leftovers(control, batch.source, None).await,
+                true if index == 0 => self.delete_leftovers(batch.source, None).await,
                 true => Ok(()),
-                false => self.delete_leftovers(control, batch.target, Some(batch.source)).await,
+                false => self.delete_leftovers(batch.target, Some(batch.source)).await,
             };
             if index > 0 {
                 self.running.borrow_mut().remove(&batch.target);
@@ -170,88 +238,10 @@ impl Migrations {
     }
 }
 
-/// Copies the slots and switches them. False if the product has changed meanwhile.
-async fn switch(
-    migrations: &Migrations,
-    control: &Control,
-    parts: &[CopyPart<'_>],
-) -> Result<bool, DashboardError> {
-    let transfers: Vec<KeyTransfer> = parts.iter().map(|part| part.transfer.clone()).collect();
-    let slots: Vec<u16> = parts.iter().flat_map(|part| part.batch.slots.clone()).collect();
-    let set_hold_error = |error: Option<String>| {
-        parts.iter().for_each(|part| drop(part.running.hold_error.replace(error.clone())));
-    };
-    set_hold_error(None);
-    let mut copy = SlotCopy::connect(&transfers, std::env::temp_dir()).await.map_err(of_server)?;
-    // ORDER: from now on, the copy fails if one of its servers restarts.
-    for part in parts {
-        part.primaries.confirm().await?;
-    }
-    // ORDER: the write checks the epoch. So every later leader finds the connections, and closes them.
-    if !store_step(migrations, control, (parts, &copy), Step::Begin).await? {
-        return Ok(false);
-    }
-    loop {
-        let Some(()) = while_valid(control, parts, copy.catch_up()).await? else {
-            return Ok(false);
-        };
-
-        let begun = Instant::now();
-        if let Err(error) = control.hold(&slots).await {
-            warn!(control.log, "copied slots cannot switch yet"; "error" => %error);
-            set_hold_error(Some(error.to_string()));
-            continue;
-        }
-        set_hold_error(None);
-        let switched = match while_valid(control, parts, copy.settle(control.release(&slots))).await
-        {
-            Ok(Some(None)) => continue,
-            Ok(Some(Some(proofs))) => {
-                #[cfg(feature = "sim")]
-                clean_up_early(parts).await;
-                store_step(migrations, control, (parts, &copy), Step::Switch(proofs)).await
-            }
-            ended => ended.map(|_| false),
-        };
-        // After a failed write, it is not known which group has the slots. The next leader finds out.
-        if !control.has_resigned() {
-            control.release(&slots).await;
-        }
-        info!(control.log, "slots were held for a switch"; "ms" => begun.elapsed().as_millis());
-        return switched;
-    }
-}
-
 enum Step {
     Begin,
     /// Only this makes the keys of the source leftovers, which are deleted (INVARIANT O-3).
     Switch(Vec<Replicated>),
-}
-
-/// Stores a step of all parts, and the marks of the copy with it: the next leader needs them to delete the leftovers
-/// (INVARIANT M-7). False if the product has changed meanwhile.
-async fn store_step(
-    migrations: &Migrations,
-    control: &Control,
-    (parts, copy): (&[CopyPart<'_>], &SlotCopy),
-    step: Step,
-) -> Result<bool, DashboardError> {
-    for (CopyPart { batch, .. }, mark) in parts.iter().zip(copy.switch_marks()) {
-        migrations.note_switch(control, (batch.source, batch.target), mark);
-    }
-    let step = match step {
-        Step::Begin => with_copy,
-        Step::Switch(proofs) => {
-            debug_assert_eq!(proofs.len(), parts.len(), "O-3");
-            switched
-        }
-    };
-    let plan = |product: &Product| {
-        let valid = parts.iter().filter(|_| is_valid(control, parts));
-        Ok(valid.flat_map(|part| step(product, &part.batch)).collect())
-    };
-    let marks = [(Document::Migrations, Some(migrations.encode()))];
-    Ok(!control.change_with(&marks, plan).await?.is_empty())
 }
 
 /// Whether the slots are pending, and their groups have the same primaries.

@@ -20,7 +20,6 @@ use tokio::time::Instant;
 
 use super::{Migrations, requests};
 use crate::clients::store::Document;
-use crate::control::Control;
 use crate::control::guard::{self, Consent, copies};
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
@@ -60,11 +59,12 @@ impl Migrations {
     /// Begins to drain a group. A repeated request replaces the accepted risks.
     pub(crate) async fn drain(
         &self,
-        control: &Control,
+
         group: u16,
         allow: Allowed,
         consent: Consent,
     ) -> Result<(), DashboardError> {
+        let control = &self.control;
         let planned = |product: &Product| {
             check_no_arrivals(product, group)?;
             plan(product, group, &self.draining())
@@ -78,22 +78,18 @@ impl Migrations {
         let drain = Drain { allow, is_confirmed: consent == Consent::Given, obstacle: None };
         self.drains.borrow_mut().insert(group, drain);
         control.store_document(Document::Migrations, self.encode()).await?;
-        self.request_remaining(control, group).await
+        self.request_remaining(group).await
     }
 
     /// Ends the drain of a group, and cancels its migrations. Slots that have migrated stay where they are.
-    pub(crate) async fn cancel_drain(
-        &self,
-        control: &Control,
-        group: u16,
-    ) -> Result<(), DashboardError> {
+    pub(crate) async fn cancel_drain(&self, group: u16) -> Result<(), DashboardError> {
         if !self.drains.borrow().contains_key(&group) {
             return Err(Refusal::new(format!("group {group} is not being drained")).into());
         }
-        self.end_drain(control, group).await?;
+        self.end_drain(group).await?;
         let own = |product: &Product| slots_where(product, |slot| slot.group_id == group);
-        control.change(|product| product.withdraw_migrations(&own(product))).await?;
-        self.cancel(&control.read(own));
+        self.control.change(|product| product.withdraw_migrations(&own(product))).await?;
+        self.cancel(&self.control.read(own));
         Ok(())
     }
 
@@ -105,25 +101,21 @@ impl Migrations {
     }
 
     /// Forgets that a group is being drained.
-    pub(crate) async fn end_drain(
-        &self,
-        control: &Control,
-        group: u16,
-    ) -> Result<(), DashboardError> {
+    pub(crate) async fn end_drain(&self, group: u16) -> Result<(), DashboardError> {
         self.drains.borrow_mut().remove(&group);
-        control.store_document(Document::Migrations, self.encode()).await
+        self.control.store_document(Document::Migrations, self.encode()).await
     }
 
     /// Forgets all drains, because the product was replaced: their numbers may now be those of other groups.
-    pub(crate) async fn forget_drains(&self, control: &Control) {
+    pub(crate) async fn forget_drains(&self) {
         if !self.drains.take().is_empty() {
-            control.save_document(Document::Migrations, self.encode()).await;
+            self.control.save_document(Document::Migrations, self.encode()).await;
         }
     }
 
     /// Takes the next step of each drain.
-    pub(super) async fn continue_drains(&self, control: &Control) {
-        if !control.may_act() {
+    pub(super) async fn continue_drains(&self) {
+        if !self.control.may_act() {
             return;
         }
         for group in self.draining() {
@@ -131,7 +123,7 @@ impl Migrations {
             if drain.obstacle.is_some_and(|(_, since)| since.elapsed() < RECHECK_DELAY) {
                 continue;
             }
-            let error = self.continue_drain(control, group, drain.is_confirmed).await.err();
+            let error = self.continue_drain(group, drain.is_confirmed).await.err();
             if let Some(current) = self.drains.borrow_mut().get_mut(&group)
                 && current.is_confirmed == drain.is_confirmed
             {
@@ -140,19 +132,15 @@ impl Migrations {
         }
     }
 
-    async fn continue_drain(
-        &self,
-        control: &Control,
-        group: u16,
-        is_confirmed: bool,
-    ) -> Result<(), DashboardError> {
+    async fn continue_drain(&self, group: u16, is_confirmed: bool) -> Result<(), DashboardError> {
+        let control = &self.control;
         let Some(members) = control.read(|product| product.group(group).cloned()) else {
-            return self.end_drain(control, group).await;
+            return self.end_drain(group).await;
         };
         let is_waiting =
             |slot: &Slot| slot.group_id == group && slot.action.state == ActionState::Nothing;
         if control.read(|product| product.slots().iter().any(is_waiting)) {
-            return self.request_remaining(control, group).await;
+            return self.request_remaining(group).await;
         }
         if !control.read(|product| self.is_drained(product, group)) {
             return Ok(());
@@ -167,7 +155,7 @@ impl Migrations {
         if removed.await?.is_empty() {
             return Ok(());
         }
-        self.end_drain(control, group).await?;
+        self.end_drain(group).await?;
         let addrs: Vec<&str> = members.servers.iter().map(|server| server.addr.as_str()).collect();
         let text =
             format!("remove the drained group {group} with its servers {}", addrs.join(", "));
@@ -176,7 +164,7 @@ impl Migrations {
     }
 
     /// Requests the migrations of the slots that have none yet.
-    async fn request_remaining(&self, control: &Control, group: u16) -> Result<(), DashboardError> {
+    async fn request_remaining(&self, group: u16) -> Result<(), DashboardError> {
         let requested = |product: &Product| {
             // The drain may have been cancelled while this change waited for its turn.
             let Some(allow) = self.drains.borrow().get(&group).map(|drain| drain.allow) else {
@@ -184,7 +172,7 @@ impl Migrations {
             };
             requests::changes(product, &plan(product, group, &self.draining())?, allow)
         };
-        control.change(requested).await.map(drop)
+        self.control.change(requested).await.map(drop)
     }
 
     /// Whether a group that is being drained is no longer in use (INVARIANT D-2).

@@ -18,7 +18,6 @@ use transfer::{KeyTransfer, TransferObserver};
 use super::Migrations;
 use super::running::Running;
 use crate::clients::store::Document;
-use crate::control::Control;
 use crate::control::graces::{Graces, LINGER};
 
 /// How often a batch renews its graces, and the time limit for a connection.
@@ -44,12 +43,8 @@ impl TransferObserver for Checked {
 impl Migrations {
     /// Searches the source of a batch for blocking keys, once, if dead primaries are replaced. The size of the largest one
     /// is stored, because the next leader cannot search a source that is blocked.
-    pub(super) async fn find_blocking_keys(
-        &self,
-        control: &Control,
-        transfer: &KeyTransfer,
-        running: &Running,
-    ) {
+    pub(super) async fn find_blocking_keys(&self, transfer: &KeyTransfer, running: &Running) {
+        let control = &self.control;
         let blocking = &running.notes.blocking;
         if control.settings.failover.mode != FailoverMode::On || blocking.is_searched() {
             return;
@@ -65,14 +60,14 @@ impl Migrations {
     }
 
     /// Forgets the largest key of a batch that has ended.
-    pub(super) async fn forget_blocking_keys(&self, control: &Control, running: &Running) {
+    pub(super) async fn forget_blocking_keys(&self, running: &Running) {
         if self.largest_keys.borrow_mut().remove(&running.groups()).is_some() {
-            control.save_document(Document::Migrations, self.encode()).await;
+            self.control.save_document(Document::Migrations, self.encode()).await;
         }
     }
 
     /// Renews the graces of both servers of a batch, until it is dropped.
-    pub(super) async fn renew_graces(&self, control: &Control, running: &Running) {
+    pub(super) async fn renew_graces(&self, running: &Running) {
         let (low, high) = running.groups();
         let mut refusing: [Option<BackendAddr>; 2] = [None, None];
         loop {
@@ -80,13 +75,13 @@ impl Migrations {
             let earlier = if blocking.is_searched() { 0 } else { self.largest_key(running) };
             let bytes = if running.has_begun() { blocking.largest().max(earlier) } else { 0 };
             for (group, refusing) in [low, high].into_iter().zip(&mut refusing) {
-                let Some(addr) = control.primary_addr(group) else { continue };
+                let Some(addr) = self.control.primary_addr(group) else { continue };
                 if bytes > 0 && refusing.as_ref() != Some(&addr) {
-                    self.graces.grant(&addr, bytes, LINGER);
+                    self.control.graces.grant(&addr, bytes, LINGER);
                 }
-                let has_grace = bytes > 0 || !self.graces.of(addr.as_str()).is_zero();
+                let has_grace = bytes > 0 || !self.control.graces.of(addr.as_str()).is_zero();
                 *refusing = (has_grace && refuses_connections(&addr).await).then_some(addr);
-                refusing.iter().for_each(|addr| self.graces.revoke(addr));
+                refusing.iter().for_each(|addr| self.control.graces.revoke(addr));
             }
             sleep(RENEWAL_PERIOD).await;
         }

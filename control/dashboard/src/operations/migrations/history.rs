@@ -1,7 +1,6 @@
 //! Adds finished migrations to the event log: one event for all batches between two groups.
 
 use super::Migrations;
-use crate::control::Control;
 use crate::events::OWN_NAME;
 use crate::product::{Batch, Product, route_text, slots_text};
 
@@ -14,17 +13,17 @@ impl Migrations {
     }
 
     /// Notes the slots that have migrated between two groups, if no further ones will.
-    pub(super) async fn note_arrivals(&self, control: &Control) {
+    pub(super) async fn note_arrivals(&self) {
         let is_over = |product: &Product, groups: (u16, u16)| {
             product.slots().iter().all(|slot| (slot.group_id, slot.action.target_id) != groups)
         };
-        let ended: Vec<_> = control.read(|product| {
+        let ended: Vec<_> = self.control.read(|product| {
             let mut arrived = self.arrived.borrow_mut();
             arrived.extract_if(.., |groups, _| is_over(product, *groups)).collect()
         });
         for ((source, target), slots) in ended {
             let (slots, route) = (slots_text(&Vec::from_iter(slots)), route_text(source, target));
-            control.note(OWN_NAME, format!("migrate slots {slots} {route}"), None).await;
+            self.control.note(OWN_NAME, format!("migrate slots {slots} {route}"), None).await;
         }
     }
 }

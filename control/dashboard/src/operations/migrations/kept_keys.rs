@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use super::Migrations;
 use crate::clients::store::Document;
-use crate::control::Control;
 use crate::control::guard::{self, Consent};
 use crate::error::DashboardError;
 use crate::problem::Problem;
@@ -61,16 +60,16 @@ impl KeptKeys {
 
 impl Migrations {
     /// Forgets the keys whose group serves their slots again, or has no server any more.
-    pub(super) async fn update_kept_keys(&self, control: &Control) {
+    pub(super) async fn update_kept_keys(&self) {
         let mut all = self.kept_keys.borrow().clone();
-        control.read(|product| {
+        self.control.read(|product| {
             all.retain_mut(|KeptKeys { group, slots, .. }| {
                 slots.retain(|id| product.slot(*id).is_ok_and(|slot| slot.group_id != *group));
                 !slots.is_empty() && product.primary(*group).is_some()
             });
         });
         if self.kept_keys.replace(all.clone()) != all {
-            control.save_document(Document::Migrations, self.encode()).await;
+            self.control.save_document(Document::Migrations, self.encode()).await;
         }
     }
 
@@ -87,10 +86,11 @@ impl Migrations {
     /// Requests the deletion of the kept keys whose slots are all among these. False if there are none.
     pub(super) async fn delete_kept_keys(
         &self,
-        control: &Control,
+
         slots: &[u16],
         consent: Consent,
     ) -> Result<bool, DashboardError> {
+        let control = &self.control;
         let mut found = self.kept_keys.borrow().clone();
         found.retain(|kept| kept.slots.iter().all(|slot| slots.contains(slot)));
         for kept in &found {

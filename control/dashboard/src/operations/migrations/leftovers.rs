@@ -43,15 +43,16 @@ impl TransferObserver for Cleaned {
 
 impl Migrations {
     /// Deletes leftovers until it is aborted.
-    pub(super) async fn clean_up(self: Rc<Self>, control: Rc<Control>) {
+    pub(super) async fn clean_up(self: Rc<Self>) {
+        let control = &self.control;
         loop {
-            self.update_kept_keys(&control).await;
+            self.update_kept_keys().await;
             let groups = control.read(groups_with_leftovers);
             self.leftover_errors.borrow_mut().retain(|group, _| groups.contains(group));
             for group in groups {
                 if control.may_act() && !self.busy_groups().contains(&group) {
                     self.cleaned_group.set(Some(group));
-                    let _ = self.delete_leftovers(&control, group, None).await;
+                    let _ = self.delete_leftovers(group, None).await;
                     self.cleaned_group.set(None);
                     control.changed.notify_waiters();
                 }
@@ -63,12 +64,12 @@ impl Migrations {
     /// Remembers the processes of the servers of a copy, so that their restart is noticed before leftovers are deleted.
     pub(super) async fn note_processes(
         &self,
-        control: &Control,
+
         transfer: &KeyTransfer,
     ) -> Result<(), DashboardError> {
         let mut run_ids = transfer.run_ids().await.map_err(of_server)?;
         let is_primary = |addr: &str| {
-            control.read(|product| {
+            self.control.read(|product| {
                 product.groups().any(|group| product.primary(group.id) == Some(addr))
             })
         };
@@ -76,20 +77,15 @@ impl Migrations {
             run_ids.entry(addr.clone()).or_insert_with(|| id.clone());
         }
         if self.run_ids.replace(run_ids.clone()) != run_ids {
-            control.save_document(Document::Migrations, self.encode()).await;
+            self.control.save_document(Document::Migrations, self.encode()).await;
         }
         Ok(())
     }
 
     /// Remembers the mark of a copy. If its source has leftovers from a switch to another process, that mark stays.
-    pub(super) fn note_switch(
-        &self,
-        control: &Control,
-        (source, target): (u16, u16),
-        mark: &SwitchMark,
-    ) {
+    pub(super) fn note_switch(&self, (source, target): (u16, u16), mark: &SwitchMark) {
         let has_leftovers = |group, owner| {
-            control.read(|product| leftovers_in(product, group).contains_key(&owner))
+            self.control.read(|product| leftovers_in(product, group).contains_key(&owner))
         };
         let mut switches = self.switches.borrow_mut();
         if !has_leftovers(target, source) {
@@ -103,23 +99,18 @@ impl Migrations {
     }
 
     /// Reports leftovers that become stray keys.
-    async fn keep(
-        &self,
-        control: &Control,
-        kept: KeptKeys,
-        has_switched: bool,
-    ) -> Result<(), DashboardError> {
+    async fn keep(&self, kept: KeptKeys, has_switched: bool) -> Result<(), DashboardError> {
         let KeptKeys { group, slots, reason } = &kept;
         let text = format!(
             "keep the keys of slots {} in group {group} as stray keys: {reason}",
             slots_text(slots)
         );
-        control.note(OWN_NAME, text, None).await;
+        self.control.note(OWN_NAME, text, None).await;
         // An unfinished copy stops its migration, which is a problem already.
         if has_switched {
             self.kept_keys.borrow_mut().retain(|old| (old.group, &old.slots) != (*group, slots));
             self.kept_keys.borrow_mut().push(kept);
-            control.store_document(Document::Migrations, self.encode()).await?;
+            self.control.store_document(Document::Migrations, self.encode()).await?;
         }
         Ok(())
     }
@@ -127,21 +118,21 @@ impl Migrations {
     /// Deletes the leftovers in a group that is busy for the caller; with `only`, those of the slots of one other group.
     pub(super) async fn delete_leftovers(
         &self,
-        control: &Rc<Control>,
+
         group: u16,
         only: Option<u16>,
     ) -> Result<(), DashboardError> {
         let mut result = Ok(());
-        let mut owners = control.read(|product| leftovers_in(product, group));
+        let mut owners = self.control.read(|product| leftovers_in(product, group));
         owners.retain(|owner, _| only.is_none_or(|only| only == *owner));
         for (owner, slots) in owners {
-            result = result.and(self.delete_slots(control, group, owner, &slots).await);
+            result = result.and(self.delete_slots(group, owner, &slots).await);
         }
         let mut errors = self.leftover_errors.borrow_mut();
         match &result {
             Ok(()) => drop(errors.remove(&group)),
             Err(error) if errors.insert(group, error.to_string()).is_none() => {
-                warn!(control.log, "cannot delete the keys that a copy has left"; "group" => group, "error" => %error);
+                warn!(self.control.log, "cannot delete the keys that a copy has left"; "group" => group, "error" => %error);
             }
             Err(_) => {}
         }
@@ -150,14 +141,15 @@ impl Migrations {
 
     async fn delete_slots(
         &self,
-        control: &Rc<Control>,
+
         group: u16,
         owner: u16,
         slots: &[u16],
     ) -> Result<(), DashboardError> {
+        let control = &self.control;
         // The leftovers of an offline slot may be its only keys. They stay, as stray keys.
         let groups = if owner == 0 { Vec::new() } else { vec![owner, group] };
-        self.check_servers(control, &groups).await?;
+        self.check_servers(&groups).await?;
         let primaries = control.check_primaries(groups).await?;
         if owner != 0 {
             let batch = Batch {
@@ -183,12 +175,8 @@ impl Migrations {
             let switch = self.switches.borrow().get(&(group, owner)).cloned();
             match leftovers.reason_to_keep(&run_ids, switch.as_ref()).await.map_err(of_server)? {
                 Some(reason) => {
-                    self.keep(
-                        control,
-                        KeptKeys { group, slots: slots.to_vec(), reason },
-                        switch.is_some(),
-                    )
-                    .await?;
+                    self.keep(KeptKeys { group, slots: slots.to_vec(), reason }, switch.is_some())
+                        .await?;
                 }
                 None => leftovers.delete(&slot_set(slots)).await.map_err(of_server)?,
             }

@@ -25,12 +25,13 @@ impl Migrations {
     /// Checks a request, and stores it. For slots that wait with keys above `max_key_bytes`, it only changes that limit.
     pub(crate) async fn request(
         &self,
-        control: &Control,
+
         slots: &[(u16, u16)],
         allow: Allowed,
         options: &MoveOptions,
         consent: Consent,
     ) -> Result<(), DashboardError> {
+        let control = &self.control;
         options.check(KEY_SPACE).map_err(Refusal::new)?;
         if control.read(|product| with_key_limit(product, slots, 0)).is_some() {
             control
@@ -64,8 +65,8 @@ impl Migrations {
     }
 
     /// The options for slots, within the rates for all migrations.
-    pub(super) fn options_of(&self, control: &Control, slots: &[u16]) -> MoveOptions {
-        let (own, (keys, bytes)) = (of_slots(control, slots), self.rates());
+    pub(super) fn options_of(&self, slots: &[u16]) -> MoveOptions {
+        let (own, (keys, bytes)) = (of_slots(&self.control, slots), self.rates());
         let lower = |rates: [u64; 2]| rates.into_iter().filter(|rate| *rate > 0).min().unwrap_or(0);
         // INVARIANT D-10: `stray_keys.rs` deletes them.
         let stray = if own.stray == StrayKeys::Delete { StrayKeys::Refuse } else { own.stray };
@@ -78,10 +79,11 @@ impl Migrations {
     }
 
     /// `None`: their request deletes no stray keys.
-    pub(super) fn requested_deletion(&self, control: &Control, slots: &[u16]) -> Option<Consent> {
+    pub(super) fn requested_deletion(&self, slots: &[u16]) -> Option<Consent> {
         let is_confirmed =
             slots.iter().all(|slot| self.consents.borrow().get(slot) == Some(&Consent::Given));
-        (of_slots(control, slots).stray == StrayKeys::Delete).then(|| Consent::of(is_confirmed))
+        (of_slots(&self.control, slots).stray == StrayKeys::Delete)
+            .then(|| Consent::of(is_confirmed))
     }
 }
 

@@ -7,7 +7,6 @@ use super::drain::{Drain, slots_where};
 use super::kept_keys::KeptKeys;
 use super::running::Running;
 use super::{Migrations, slot_set};
-use crate::control::Control;
 use crate::error::DashboardError;
 use crate::order::Order;
 use crate::problem::{Problem, Remedy};
@@ -15,10 +14,10 @@ use crate::product::slots_text;
 
 impl Migrations {
     /// The migrations and drains that make no progress.
-    pub(crate) fn problems(&self, control: &Control) -> Vec<Problem> {
+    pub(crate) fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         for running in self.running.borrow().values() {
-            problems.extend(self.problems_of(control, running));
+            problems.extend(self.problems_of(running));
         }
         let drains = self.drains.borrow();
         problems.extend(drains.iter().filter_map(|(group, drain)| drain_problem(*group, drain)));
@@ -27,7 +26,8 @@ impl Migrations {
             Problem::new("leftovers", text).warning().of_group(*group)
         }));
         problems.extend(self.kept_keys.borrow().iter().map(KeptKeys::problem));
-        let open = control
+        let open = self
+            .control
             .read(|product| slots_where(product, |slot| slot.action.state != ActionState::Nothing));
         if self.is_paused() && !open.is_empty() {
             let text = format!("migrations are paused: slots {} wait", slots_text(&open));
@@ -38,7 +38,7 @@ impl Migrations {
         problems
     }
 
-    fn problems_of(&self, control: &Control, running: &Running) -> Vec<Problem> {
+    fn problems_of(&self, running: &Running) -> Vec<Problem> {
         let progress = running.progress.borrow();
         let Some(error) = &progress.error else { return Vec::new() };
         let (slots, target) = (&progress.slots, progress.target);
@@ -61,7 +61,7 @@ impl Migrations {
                 Order::DeleteStrayKeys { slots: slots.clone() },
             ))
         } else {
-            self.cancellation(control, running)
+            self.cancellation(running)
         };
         let problem = Problem { remedy: remedy_of_problem, ..Problem::new(name, text) };
         let mut problems = vec![problem.of_group(target)];
@@ -78,7 +78,7 @@ impl Migrations {
     }
 
     /// Cancels a batch and the waiting slots of the same groups, which would stall next. `None`: that would not end it.
-    fn cancellation(&self, control: &Control, running: &Running) -> Option<Remedy> {
+    fn cancellation(&self, running: &Running) -> Option<Remedy> {
         let is_stuck = running.has_begun() && !running.do_servers_answer.get();
         if running.is_final.get() || running.is_cancelled.get() || is_stuck {
             return None;
@@ -87,7 +87,7 @@ impl Migrations {
         if self.drains.borrow().contains_key(&progress.source) {
             return Some(drain_cancellation(progress.source));
         }
-        let slots = control.read(|product| {
+        let slots = self.control.read(|product| {
             slots_where(product, |slot| {
                 slot.group_id == progress.source && slot.action.target_id == progress.target
             })

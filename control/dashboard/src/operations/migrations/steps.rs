@@ -34,10 +34,11 @@ impl Migrations {
     /// Returns the batch in its next state; `None`: it has ended.
     pub(super) async fn step(
         &self,
-        control: &Rc<Control>,
+
         batch: &Batch,
         running: &Rc<Running>,
     ) -> Result<Option<Batch>, DashboardError> {
+        let control = &self.control;
         if running.waits_for_promotion() {
             let _ = timeout(SEARCH_PERIOD, control.changed.notified()).await;
             return Ok(Some(batch.clone()));
@@ -51,9 +52,9 @@ impl Migrations {
                 update_proxies(control, batch).await;
                 Ok(None)
             }
-            ActionState::Pending => self.start(control, batch, running).await,
+            ActionState::Pending => self.start(batch, running).await,
             ActionState::Preparing => {
-                self.check_servers(control, &[batch.source, batch.target]).await?;
+                self.check_servers(&[batch.source, batch.target]).await?;
                 // INVARIANT D-3.
                 let (new, old) = control.read(|product| {
                     let new = batch.with_state(product, ActionState::Prepared);
@@ -69,7 +70,7 @@ impl Migrations {
                     control.primary_addr(batch.target).filter(|_| batch.source != 0)
                     && let Err(error) = transfer::fence(&target, &context).await.map_err(of_server)
                 {
-                    return self.give_back(control, batch, error).await.map(Some);
+                    return self.give_back(batch, error).await.map(Some);
                 }
                 control
                     .change(|product| Ok(batch.with_state(product, ActionState::Migrating)))
@@ -78,16 +79,16 @@ impl Migrations {
                 Ok(next(ActionState::Migrating))
             }
             ActionState::Migrating => {
-                self.check_servers(control, &[batch.source, batch.target]).await?;
+                self.check_servers(&[batch.source, batch.target]).await?;
                 // After a crash, some proxies may still have locked the slots.
                 control.fill(&batch.slots).await?;
                 match batch.source {
                     0 => note_arrival(control, batch, running).await,
-                    _ => self.move_keys(control, batch, running).await,
+                    _ => self.move_keys(batch, running).await,
                 }
             }
             ActionState::Finished => {
-                self.finish(control, batch, running).await?;
+                self.finish(batch, running).await?;
                 Ok(None)
             }
         }
@@ -96,22 +97,23 @@ impl Migrations {
     /// Copies a pending batch, or prepares it for moving keys one by one. Slots that still wait afterwards are chosen again.
     async fn start(
         &self,
-        control: &Rc<Control>,
+
         batch: &Batch,
         running: &Rc<Running>,
     ) -> Result<Option<Batch>, DashboardError> {
+        let control = &self.control;
         if !control.read(|product| can_begin(product, batch)) {
             return Ok(None);
         }
         let primaries = control.check_primaries([batch.source, batch.target]).await?;
-        let transfer = self.transfer(control, &primaries, batch, running);
+        let transfer = self.transfer(&primaries, batch, running);
         // INVARIANT D-11.
-        self.delete_leftovers(control, batch.target, Some(batch.source)).await?;
+        self.delete_leftovers(batch.target, Some(batch.source)).await?;
         if transfer
             .as_ref()
             .is_some_and(|it| super::options::may_copy(control, &it.request().options))
         {
-            match Box::pin(self.copy(control, batch, running)).await? {
+            match Box::pin(self.copy(batch, running)).await? {
                 Copied::No => {}
                 Copied::Ended => return Ok(None),
                 Copied::Failed => return Ok(Some(batch.clone())),
@@ -119,8 +121,8 @@ impl Migrations {
         }
         if let Some(transfer) = &transfer {
             strict::check_target(control, batch.target)?;
-            self.handle_stray_keys(control, transfer, running).await?;
-            self.find_blocking_keys(control, transfer, running).await;
+            self.handle_stray_keys(transfer, running).await?;
+            self.find_blocking_keys(transfer, running).await;
         }
         self.user_deletions.cancel((batch.source, batch.target)).await;
         let method = prepare(control, batch, transfer).await.map_err(of_server)?;
@@ -133,13 +135,9 @@ impl Migrations {
     }
 
     /// All keys have arrived: the slots belong to the target.
-    async fn finish(
-        &self,
-        control: &Control,
-        batch: &Batch,
-        running: &Running,
-    ) -> Result<(), DashboardError> {
-        self.check_servers(control, &[batch.target]).await?;
+    async fn finish(&self, batch: &Batch, running: &Running) -> Result<(), DashboardError> {
+        let control = &self.control;
+        self.check_servers(&[batch.target]).await?;
         control.fill(&batch.slots).await?;
         control.change(|product| Ok(batch.arrived(product))).await?;
         self.add_arrival(batch);
@@ -152,16 +150,12 @@ impl Migrations {
 
     /// Checks that the primaries of groups answer. Otherwise, proxies wait for them during an update of the slots, and no
     /// other update is possible, such as that for a failover.
-    pub(super) async fn check_servers(
-        &self,
-        control: &Control,
-        groups: &[u16],
-    ) -> Result<(), DashboardError> {
-        let addrs: Vec<String> = control.read(|product| {
+    pub(super) async fn check_servers(&self, groups: &[u16]) -> Result<(), DashboardError> {
+        let addrs: Vec<String> = self.control.read(|product| {
             let primaries = groups.iter().filter_map(|group| product.primary(*group));
             primaries.map(str::to_owned).collect()
         });
-        let silent = control.servers.silent(&addrs, CHECK_TIMEOUT).await;
+        let silent = self.control.servers.silent(&addrs, CHECK_TIMEOUT).await;
         match silent.into_iter().next() {
             Some((addr, error)) => Err(of_server(format!("{addr}: {error}"))),
             None => Ok(()),
@@ -171,10 +165,11 @@ impl Migrations {
     /// The target does not answer while the slots are locked. No proxy has used it yet, so the source serves them again.
     async fn give_back(
         &self,
-        control: &Control,
+
         batch: &Batch,
         error: DashboardError,
     ) -> Result<Batch, DashboardError> {
+        let control = &self.control;
         // After a cancelled migration, both servers have keys.
         if !control.read(|product| batch.keeps_target(product)) {
             return Err(error);
@@ -189,10 +184,11 @@ impl Migrations {
 
     async fn move_keys(
         &self,
-        control: &Control,
+
         batch: &Batch,
         running: &Rc<Running>,
     ) -> Result<Option<Batch>, DashboardError> {
+        let control = &self.control;
         let groups = [batch.source, batch.target];
         let addrs = groups.map(|group| control.primary(group));
         // The step begins again with the new primary.
@@ -211,11 +207,11 @@ impl Migrations {
                 continue;
             }
             if is_cancelled {
-                self.check_servers(control, &groups).await?;
+                self.check_servers(&groups).await?;
             }
             let primaries = control.check_primaries(groups).await?;
             running.has_new_rates.set(false);
-            let transfer = self.transfer(control, &primaries, batch, running);
+            let transfer = self.transfer(&primaries, batch, running);
             let transfer = transfer.ok_or_else(|| of_server("the slots are offline"))?;
             let turns =
                 is_cancelled && turns::check_cancellation(control, batch, &transfer, running).await;
@@ -229,7 +225,7 @@ impl Migrations {
             let transfer = with_admission(control, transfer, admitted)?;
             let left = tokio::select! {
                 biased;
-                left = self.move_and_check(control, &transfer, running) => left,
+                left = self.move_and_check( &transfer, running) => left,
                 // A server that hangs would delay the batch until its request times out.
                 () = primaries.replaced() => continue,
             };
@@ -259,15 +255,15 @@ impl Migrations {
     /// The transfer of a batch; `None`: there are no keys.
     pub(super) fn transfer(
         &self,
-        control: &Control,
+
         primaries: &CheckedPrimaries<'_>,
         batch: &Batch,
         running: &Rc<Running>,
     ) -> Option<KeyTransfer> {
-        let allow_eviction = control.read(|product| batch.allows_eviction(product));
-        let options = MoveOptions { allow_eviction, ..self.options_of(control, &batch.slots) };
+        let allow_eviction = self.control.read(|product| batch.allows_eviction(product));
+        let options = MoveOptions { allow_eviction, ..self.options_of(&batch.slots) };
         let has_user =
-            control.read(|product| batch_with_source_user(product, batch.target)).is_some();
+            self.control.read(|product| batch_with_source_user(product, batch.target)).is_some();
         let transfer =
             primaries.transfer(batch, options, Rc::clone(running) as Rc<dyn TransferObserver>)?;
         Some(transfer.with_source_user(has_user).with_notes(Rc::clone(&running.notes)))
@@ -276,11 +272,11 @@ impl Migrations {
     /// Moves the keys, and returns what the source still has.
     async fn move_and_check(
         &self,
-        control: &Control,
+
         transfer: &KeyTransfer,
         running: &Running,
     ) -> Result<Remaining, TransferError> {
-        self.find_blocking_keys(control, transfer, running).await;
+        self.find_blocking_keys(transfer, running).await;
         let left = match transfer.move_keys().await? {
             Transferred::Interrupted => Remaining::Interrupted,
             Transferred::Finished => transfer.check_source().await?,

@@ -10,7 +10,6 @@ use transfer::{KeyCount, KeyTransfer, StrayDeletion};
 
 use super::running::Running;
 use super::{Migrations, of_server};
-use crate::control::Control;
 use crate::control::guard::{self, COUNT_TIME, Consent};
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
@@ -21,19 +20,20 @@ impl Migrations {
     /// does not have need consent. The batch checks this again for each key.
     pub(crate) async fn delete_stray_keys(
         &self,
-        control: &Control,
+
         slots: &[u16],
         consent: Consent,
     ) -> Result<(), DashboardError> {
         let is_waiting = |slot: &u16| {
-            let state =
-                control.read(|product| Some(product.slots().get(usize::from(*slot))?.action.state));
+            let state = self
+                .control
+                .read(|product| Some(product.slots().get(usize::from(*slot))?.action.state));
             slots.contains(slot) && state == Some(ActionState::Pending)
         };
         let mut found: Vec<Rc<Running>> = self.running.borrow().values().cloned().collect();
         found.retain(|one| one.progress.borrow().slots.iter().all(is_waiting));
         if found.is_empty() {
-            if self.delete_kept_keys(control, slots, consent).await? {
+            if self.delete_kept_keys(slots, consent).await? {
                 return Ok(());
             }
             let text = "no migration waits with only these slots; `keyway admin status` shows the slots of each one";
@@ -44,8 +44,8 @@ impl Migrations {
             let progress = running.progress.borrow().clone();
             let (source, target, slots) = (progress.source, progress.target, progress.slots);
             let batch = Batch { source, target, state: ActionState::Pending, slots };
-            let primaries = control.check_primaries([source, target]).await?;
-            transfers.extend(self.transfer(control, &primaries, &batch, running));
+            let primaries = self.control.check_primaries([source, target]).await?;
+            transfers.extend(self.transfer(&primaries, &batch, running));
         }
         let mut risks = Vec::new();
         for risk in join_all(transfers.iter().map(|one| StrayDeletion::risk(one, COUNT_TIME))).await
@@ -60,25 +60,24 @@ impl Migrations {
     /// Ends the deletions of earlier leaders, and deletes the stray keys if that was requested (INVARIANT D-10).
     pub(super) async fn handle_stray_keys(
         &self,
-        control: &Control,
+
         transfer: &KeyTransfer,
         running: &Running,
     ) -> Result<(), DashboardError> {
         StrayDeletion::fence(transfer).await.map_err(of_server)?;
-        let requested = self.requested_deletion(
-            control,
-            &Vec::from_iter(transfer.request().slots.iter().map(routing::SlotId::number)),
-        );
+        let requested = self.requested_deletion(&Vec::from_iter(
+            transfer.request().slots.iter().map(routing::SlotId::number),
+        ));
         let Some(consent) = running.stray_deletion.get().or(requested) else { return Ok(()) };
         let deletion = StrayDeletion::connect(transfer).await.map_err(of_server)?;
-        control.confirm_term().await?;
+        self.control.confirm_term().await?;
         running.stray_deletion.set(None);
         let deleted = deletion.run(consent == Consent::Given).await.map_err(of_server);
         let keys = KeyCount { keys: running.deleted.take(), is_complete: true };
         let (slots, target) =
             (slots_text(&running.progress.borrow().slots), &transfer.request().target);
         let text = format!("delete the stray keys of slots {slots} on {target}: {keys}");
-        control.note(OWN_NAME, text, deleted.as_ref().err().map(ToString::to_string)).await;
+        self.control.note(OWN_NAME, text, deleted.as_ref().err().map(ToString::to_string)).await;
         deleted
     }
 }

@@ -20,7 +20,6 @@ use transfer::{
 };
 
 use super::{ImportRecord, Imports, KeyOwner, Task, close, set_access};
-use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::operations::keys::CheckedLayout;
@@ -50,7 +49,7 @@ impl From<DashboardError> for Ended {
 
 /// The observer of one source and one group.
 struct Progress {
-    attempt: Option<(Rc<Imports>, Rc<Control>)>,
+    attempt: Option<Rc<Imports>>,
     source: usize,
     group: u16,
 }
@@ -61,7 +60,7 @@ impl TransferObserver for Progress {
     }
 
     fn moved(&self, keys: u64, _: u64) {
-        if let Some((imports, _)) = &self.attempt {
+        if let Some(imports) = &self.attempt {
             let before = imports.report.borrow().keys;
             imports.count(before + keys);
         }
@@ -70,8 +69,8 @@ impl TransferObserver for Progress {
     fn found_big_key(&self, _: SlotId, _: u32, _: &str, _: u64, _: bool) {}
 
     fn replicas(&self, side: Side) -> AwaitedReplicas<'_> {
-        let Some((imports, control)) = &self.attempt else { return AwaitedReplicas::default() };
-        let awaited = control.awaited_replicas(self.group, side);
+        let Some(imports) = &self.attempt else { return AwaitedReplicas::default() };
+        let awaited = imports.control.awaited_replicas(self.group, side);
         // Until the end, the sources have all keys.
         let is_finishing = matches!(imports.wishes.borrow().task, Some((Task::Finish { .. }, _)));
         AwaitedReplicas { in_sync: awaited.in_sync.filter(|_| is_finishing), ..awaited }
@@ -80,11 +79,11 @@ impl TransferObserver for Progress {
     fn waits(&self, reason: Option<String>) {
         self.attempt
             .iter()
-            .for_each(|(imports, _)| imports.report.borrow_mut().error.clone_from(&reason));
+            .for_each(|imports| imports.report.borrow_mut().error.clone_from(&reason));
     }
 
     fn copies(&self, report: CopyReport) {
-        if let Some((imports, _)) = &self.attempt {
+        if let Some(imports) = &self.attempt {
             imports
                 .lags_ms
                 .borrow_mut()
@@ -99,7 +98,7 @@ impl TransferObserver for Progress {
 pub(super) async fn connect(
     origins: &Origins,
     targets: &mut ImportTargets,
-    attempt: Option<(Rc<Imports>, Rc<Control>)>,
+    attempt: Option<Rc<Imports>>,
 ) -> Result<KeyImport, TransferError> {
     let observer = |source, group| {
         Rc::new(Progress { attempt: attempt.clone(), source, group }) as Rc<dyn TransferObserver>
@@ -116,14 +115,13 @@ pub(super) fn unfollowed(feeds: &[(String, ImportFeed)]) -> Option<String> {
 }
 
 impl Imports {
-    pub(crate) async fn run(self: Rc<Self>, control: Rc<Control>) {
+    pub(crate) async fn run(self: Rc<Self>) {
+        let control = &self.control;
         let (mut wishes, is_open) =
             (self.wishes.subscribe(), || control.read(|it| it.access().is_open()));
         if is_open() && !self.record.borrow().sources.is_empty() {
             // The last leader has ended between two writes.
-            let _ = self
-                .store(&control, ImportRecord { is_finished: true, ..ImportRecord::default() })
-                .await;
+            let _ = self.store(ImportRecord { is_finished: true, ..ImportRecord::default() }).await;
         }
         let new_delays =
             || [RETRY_DELAY_MAX, STUCK_DELAY_MAX].map(|max| Backoff::new(RETRY_DELAY_MIN, max));
@@ -136,12 +134,7 @@ impl Imports {
                 let _ = wishes.changed().await;
                 continue;
             }
-            let mut attempt = Attempt {
-                imports: &self,
-                control: &control,
-                following_since: None,
-                has_begun: false,
-            };
+            let mut attempt = Attempt { imports: &self, following_since: None, has_begun: false };
             let ended = Box::pin(attempt.run()).await;
             self.enter(ImportPhase::Connecting);
             let delay = match ended {
@@ -150,7 +143,7 @@ impl Imports {
                     if attempt.following_since.is_some_and(|since| since.elapsed() >= STABLE_TIME) {
                         [short, long] = new_delays();
                     }
-                    self.note_failure(&control, &error, attempt.has_begun);
+                    self.note_failure(&error, attempt.has_begun);
                     let is_costly =
                         attempt.has_begun && matches!(error, TransferError::Unfit { .. });
                     if is_costly {
@@ -188,10 +181,10 @@ impl Imports {
         })
     }
 
-    fn note_failure(&self, control: &Control, error: &TransferError, has_begun: bool) {
+    fn note_failure(&self, error: &TransferError, has_begun: bool) {
         let (mut report, text) = (self.report.borrow_mut(), error.to_string());
         if report.error.as_ref() != Some(&text) {
-            warn!(control.log, "an import has to copy all keys again"; "error" => &text);
+            warn!(self.control.log, "an import has to copy all keys again"; "error" => &text);
         }
         report.is_stuck = matches!(error, TransferError::Unfit { .. });
         if has_begun {
@@ -222,7 +215,7 @@ impl Imports {
 
 struct Attempt<'a> {
     imports: &'a Rc<Imports>,
-    control: &'a Rc<Control>,
+
     following_since: Option<Instant>,
     /// It has deleted the keys of the product.
     has_begun: bool,
@@ -245,7 +238,7 @@ impl Attempt<'_> {
     }
 
     async fn run(&mut self) -> Result<(), Ended> {
-        let (imports, control) = (self.imports, self.control);
+        let (imports, control) = (self.imports, &self.imports.control);
         let checked = &CheckedLayout::of(control).await?;
         let context = checked.primaries.context();
         let mut record = imports.record.borrow().clone();
@@ -257,16 +250,14 @@ impl Attempt<'_> {
         let mut noted = record.clone();
         noted.sources.iter_mut().for_each(|(_, notes)| origins.note_restarts(notes));
         if !noted.sources.iter().map(|it| &it.1).eq(record.sources.iter().map(|it| &it.1)) {
-            imports.store(control, noted).await?;
+            imports.store(noted).await?;
         }
         let prepared = async {
             let mut targets = checked.connect().await?;
             if control.read(|product| product.access() == ClientAccess::ReadOnly) {
                 origins.check_not_emptied(targets.keys().await?)?;
             }
-            let mut import =
-                connect(&origins, &mut targets, Some((Rc::clone(imports), Rc::clone(control))))
-                    .await?;
+            let mut import = connect(&origins, &mut targets, Some(Rc::clone(imports))).await?;
             if let Some(risk) = unfollowed(&import.feeds()).filter(|_| !record.allows_unfollowed) {
                 return Err(TransferError::Unfit {
                     text: format!("{risk}. Then repeat `import start` with --yes"),
@@ -284,7 +275,7 @@ impl Attempt<'_> {
         }
         self.step(checked, targets.mark()).await?;
         imports.owner.set(KeyOwner::Import);
-        imports.store(control, ImportRecord { has_marks: true, ..record }).await?;
+        imports.store(ImportRecord { has_marks: true, ..record }).await?;
         self.has_begun = true;
         imports.enter(ImportPhase::Copying);
         imports.lags_ms.replace(vec![0; import.feeds().len()]);
@@ -297,7 +288,7 @@ impl Attempt<'_> {
             ..old.clone()
         });
         self.step(checked, import.copy()).await?;
-        let frozen = imports.freeze_report(control);
+        let frozen = imports.freeze_report();
         if let Err(error) = set_access(control, ClientAccess::ReadOnly).await {
             // The observer updates a proxy that has missed it.
             let DashboardError::Unfinished(_) = error else { return Err(error.into()) };
@@ -332,7 +323,7 @@ impl Attempt<'_> {
             let is_checked = task.is_some_and(|it| it != Task::Finish { is_forced: true });
             if is_checked || (is_cut && searched_at.elapsed() >= SEARCH_PERIOD) {
                 let search = async {
-                    match Origins::find(given, &self.control.context()).await {
+                    match Origins::find(given, &imports.control.context()).await {
                         Ok(found) if import.is_replaced_by(&found) => Err(TransferError::Failed {
                             text:
                                 "a source has restarted, or another server has taken over from it"
@@ -361,7 +352,7 @@ impl Attempt<'_> {
         import: &mut KeyImport,
         task: Task,
     ) -> Result<bool, Ended> {
-        let (imports, control) = (self.imports, self.control);
+        let (imports, control) = (self.imports, &self.imports.control);
         let progress = |it: &KeyComparison| {
             imports.count(it.equal + it.equal_in_type + it.changing + it.differing);
         };
@@ -386,7 +377,7 @@ impl Attempt<'_> {
             return Ok(false);
         }
         self.step(checked, import.check_targets()).await?;
-        let opened = imports.open(checked, control, true).await;
+        let opened = imports.open(checked, true).await;
         if control.read(|product| product.access().is_open()) {
             control
                 .note(
