@@ -141,12 +141,6 @@ impl Paths {
         self.root.below("sentinel")
     }
 
-    /// The directory where clients find proxies.
-    #[must_use]
-    pub fn jodis_directory(&self, is_compatible: bool) -> &NodePath {
-        if is_compatible { &self.jodis_compatible } else { &self.jodis }
-    }
-
     /// A [`Jodis`] node; the compatible one is for clients of Codis 2.
     ///
     /// # Errors

@@ -26,7 +26,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use admin_api::product::EventReport;
 use coordinator::CoordinatorError;
+use serde::Serialize;
 use slog::{Logger, error, warn};
 use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinSet;
@@ -44,7 +46,7 @@ use crate::clients::proxies::leases::Leases;
 use crate::clients::servers::Servers;
 use crate::clients::store::{Document, NewDocument, Store};
 use crate::error::DashboardError;
-use crate::events::{Events, ProductEvent, RequestCounts};
+use crate::events::{Events, OWN_NAME};
 
 use crate::product::copies::without_lost_leftovers;
 use crate::product::{Activity, KEY_SPACE, Operation, Product, ProductChange, Refusal};
@@ -56,7 +58,7 @@ pub(crate) struct Control {
     pub(crate) proxies: Rc<Proxies>,
     pub(crate) servers: Rc<Servers>,
     pub(crate) log: Logger,
-    events: Events,
+    pub(crate) events: Events,
     /// Notified after each change.
     pub(crate) changed: Notify,
     pub(crate) store: Rc<Store>,
@@ -153,6 +155,14 @@ impl Control {
         self.change(|product| Ok(vec![plan(product)?])).await.map(drop)
     }
 
+    /// The same for a change that may be unnecessary. Returns whether it was made.
+    pub(crate) async fn change_if(
+        &self,
+        plan: impl FnOnce(&Product) -> Option<ProductChange>,
+    ) -> Result<bool, DashboardError> {
+        Ok(!self.change(|product| Ok(Vec::from_iter(plan(product)))).await?.is_empty())
+    }
+
     /// The same, together with documents that the next leader needs for these changes.
     pub(crate) async fn change_with(
         &self,
@@ -231,33 +241,34 @@ impl Control {
         }
     }
 
-    /// The last changes, the oldest first.
-    pub(crate) fn events(&self) -> Vec<ProductEvent> {
-        self.events.all()
+    /// Adds what this dashboard has done by itself to the event log.
+    pub(crate) async fn report(&self, action: String) {
+        self.report_result(action, None).await;
     }
 
-    /// The numbers of requests in the event log's term.
-    pub(crate) fn event_counts(&self) -> RequestCounts {
-        self.events.counts()
+    /// The same if it may have failed.
+    pub(crate) async fn report_result(&self, action: String, error: Option<String>) {
+        self.note(EventReport {
+            user: OWN_NAME.to_owned(),
+            action,
+            error,
+            ..EventReport::default()
+        })
+        .await;
     }
 
-    /// Adds a change to the event log and stores it. A failure only loses events.
-    pub(crate) async fn note(&self, user: &str, action: String, error: Option<String>) {
-        self.events.add(user, action, error);
-        self.save_document(Document::Events, self.events.encode()).await;
+    /// Adds an event to the log and stores it. A failure only loses events.
+    pub(crate) async fn note(&self, event: EventReport) {
+        self.events.add(event);
+        self.save_document(Document::Events, &self.events.all()).await;
         if self.standing.is_replaced.get() {
             self.resign();
         }
     }
 
-    /// The same for a request that is executed later.
-    pub(crate) async fn note_queued(&self, user: &str, action: String) {
-        self.events.add_queued(user, action);
-        self.save_document(Document::Events, self.events.encode()).await;
-    }
-
     /// Stores a document. A failure only loses this version.
-    pub(crate) async fn save_document(&self, name: Document, data: Vec<u8>) {
+    pub(crate) async fn save_document(&self, name: Document, value: &impl Serialize) {
+        let data = serde_json::to_vec(value).unwrap_or_default();
         let _turn = self.turn.lock().await;
         if !self.has_resigned.get()
             && let Err(error) = self.store.overwrite_document(name, data).await
@@ -270,8 +281,9 @@ impl Control {
     pub(crate) async fn store_document(
         &self,
         name: Document,
-        data: Vec<u8>,
+        value: &impl Serialize,
     ) -> Result<(), DashboardError> {
+        let data = serde_json::to_vec(value).unwrap_or_default();
         let _turn = self.turn.lock().await;
         self.check_current()?;
         self.write_or_resign(self.store.save_document(name, data)).await

@@ -37,3 +37,16 @@ pub enum DashboardError {
     #[error("this dashboard is not the leader at the moment: try again in some seconds")]
     NoLeader,
 }
+
+/// For the steps whose errors only reach a log or a problem.
+impl From<DashboardError> for String {
+    fn from(error: DashboardError) -> Self {
+        error.to_string()
+    }
+}
+
+impl From<Refusal> for String {
+    fn from(refusal: Refusal) -> Self {
+        refusal.to_string()
+    }
+}

@@ -7,7 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use serde::{Deserialize, Serialize};
+use admin_api::product::EventReport;
 
 use crate::order::source_url::{INVALID_SOURCE, SOURCE_FORMS};
 
@@ -16,23 +16,6 @@ pub(crate) const OWN_NAME: &str = "dashboard";
 
 const EVENTS_MAX: usize = 300;
 const TEXT_CHARS_MAX: usize = 500;
-
-/// A change that was requested.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProductEvent {
-    /// When it ended, in seconds since 1970.
-    pub time: u64,
-    /// Who requested it: the user, or the address of the client.
-    pub user: String,
-    /// What was requested.
-    pub action: String,
-    /// Why it failed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub error: Option<String>,
-    /// It was accepted, and is executed later.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_queued: bool,
-}
 
 /// The number of requests since this dashboard leads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,14 +29,14 @@ pub struct RequestCounts {
 /// See the module.
 #[derive(Default)]
 pub(crate) struct Events {
-    last: RefCell<VecDeque<ProductEvent>>,
+    last: RefCell<VecDeque<EventReport>>,
     counts: Cell<RequestCounts>,
 }
 
 impl Events {
     /// The events of earlier leaders. Damaged ones are dropped.
     pub(crate) fn load(stored: &[u8]) -> Self {
-        let mut last: VecDeque<ProductEvent> = serde_json::from_slice(stored).unwrap_or_default();
+        let mut last: VecDeque<EventReport> = serde_json::from_slice(stored).unwrap_or_default();
         // 0.3.0 quoted an invalid source, with its password.
         for event in last.iter_mut().filter(|event| event.action.contains(INVALID_SOURCE)) {
             event.error = Some(SOURCE_FORMS.to_owned());
@@ -61,25 +44,16 @@ impl Events {
         Self { last: RefCell::new(last), counts: Cell::default() }
     }
 
-    pub(crate) fn add(&self, user: &str, action: String, error: Option<String>) {
-        self.push(user, action, error, false);
-    }
-
-    /// Adds a request that is executed later.
-    pub(crate) fn add_queued(&self, user: &str, action: String) {
-        self.push(user, action, None, true);
-    }
-
-    fn push(&self, user: &str, action: String, error: Option<String>, is_queued: bool) {
-        let RequestCounts { done, failed } = self.counts.get();
-        self.counts.set(match &error {
-            None => RequestCounts { done: done + 1, failed },
-            Some(_) => RequestCounts { done, failed: failed + 1 },
+    /// Adds an event with the current time.
+    pub(crate) fn add(&self, EventReport { user, action, error, is_queued, .. }: EventReport) {
+        self.counts.update(|RequestCounts { done, failed }| RequestCounts {
+            done: done + u64::from(error.is_none()),
+            failed: failed + u64::from(error.is_some()),
         });
         let cut = |text: String| text.chars().take(TEXT_CHARS_MAX).collect::<String>();
-        let event = ProductEvent {
+        let event = EventReport {
             time: now(),
-            user: cut(user.to_owned()),
+            user: cut(user),
             action: cut(action),
             error: error.map(cut),
             is_queued,
@@ -87,7 +61,7 @@ impl Events {
         let mut events = self.last.borrow_mut();
         // A client that repeats a refused request must not push the changes out of the log.
         let is_repeated =
-            |last: &ProductEvent| ProductEvent { time: event.time, ..last.clone() } == event;
+            |last: &EventReport| EventReport { time: event.time, ..last.clone() } == event;
         if event.error.is_some() && events.back().is_some_and(is_repeated) {
             events.pop_back();
         }
@@ -101,12 +75,8 @@ impl Events {
     }
 
     /// The events, the oldest one first.
-    pub(crate) fn all(&self) -> Vec<ProductEvent> {
+    pub(crate) fn all(&self) -> Vec<EventReport> {
         self.last.borrow().iter().cloned().collect()
-    }
-
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(&self.all()).unwrap_or_default()
     }
 }
 

@@ -39,13 +39,13 @@ pub use clients::store::relocation::{Relocation, RelocationError};
 pub use control::losses::FailoverRecord;
 pub use coordinator::codis3 as stored;
 pub use error::DashboardError;
-pub use events::{ProductEvent, RequestCounts};
+pub use events::RequestCounts;
 pub use ha::{HaSettings, OldDashboardClient, read_product_name, replace_dead_primaries};
 pub use leader::actor::{
     DashboardActor, Execute, GrantLease, QueryGrant, QueryLoad, QueryOverview, Reload, Resign,
 };
 pub use leader::overview::{DashboardRole, LastTerm, ProductOverview};
-pub use operations::failover::SilentPrimary;
+
 pub use operations::migrations::BatchProgress;
 pub use operations::sentinels::agreed_primaries;
 pub use order::source_url::SourceUrl;

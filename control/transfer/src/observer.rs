@@ -8,51 +8,40 @@ use crate::confirm::{AwaitedReplicas, Side};
 /// What the driver decides and learns while keys move. It is called on the driver's thread.
 pub trait TransferObserver {
     /// Whether the transfer must stop at the next opportunity. A copy waits meanwhile.
-    fn must_stop(&self) -> bool;
+    fn must_stop(&self) -> bool {
+        false
+    }
 
     /// Keys were moved. Codis servers do not report bytes.
-    fn moved(&self, keys: u64, bytes: u64);
+    fn moved(&self, _keys: u64, _bytes: u64) {}
 
     /// A key is larger than `big_key_bytes` or `max_key_bytes`. The same key can be reported several
-    /// times, at last with `was_moved` unless it is larger than `max_key_bytes`.
-    fn found_big_key(&self, slot: SlotId, database: u32, key: &str, bytes: u64, was_moved: bool);
+    /// times, at last with `_moved` unless it is larger than `max_key_bytes`.
+    fn found_big_key(&self, _slot: SlotId, _database: u32, _key: &str, _bytes: u64, _moved: bool) {}
 
     /// The replicas of the target that need a key before the source deletes it, or those of the source that have to delete it,
     /// too. Codis servers do not wait for them.
-    fn replicas(&self, side: Side) -> AwaitedReplicas<'_> {
-        let _ = side;
+    fn replicas(&self, _side: Side) -> AwaitedReplicas<'_> {
         AwaitedReplicas::default()
     }
 
     /// The transfer makes no progress for this reason; `None`: it continues.
-    fn waits(&self, reason: Option<String>) {
-        let _ = reason;
-    }
+    fn waits(&self, _reason: Option<String>) {}
 
     /// A copy has made progress.
-    fn copies(&self, report: CopyReport) {
-        let _ = report;
-    }
+    fn copies(&self, _report: CopyReport) {}
 
     /// The target has evicted keys during the transfer.
-    fn evicted(&self, keys: u64) {
-        let _ = keys;
-    }
+    fn evicted(&self, _keys: u64) {}
 
     /// Stray keys were deleted on the target.
-    fn deleted(&self, keys: u64) {
-        let _ = keys;
-    }
+    fn deleted(&self, _keys: u64) {}
 
     /// The source begins or ends to send a key of about this size for a measurement. That blocks it like a migration.
-    fn measures(&self, source: &BackendAddr, bytes: u64, is_over: bool) {
-        let _ = (source, bytes, is_over);
-    }
+    fn measures(&self, _source: &BackendAddr, _bytes: u64, _is_over: bool) {}
 
     /// A key was compared after it had moved.
-    fn compared(&self, slot: SlotId, database: u32, key: &str, result: ComparedKey) {
-        let _ = (slot, database, key, result);
-    }
+    fn compared(&self, _slot: SlotId, _database: u32, _key: &str, _result: ComparedKey) {}
 }
 
 /// The result of comparing a key on the source with its copy on the target.
@@ -69,12 +58,4 @@ pub enum ComparedKey {
 /// The observer of a transfer that is only checked.
 pub(crate) struct Unobserved;
 
-impl TransferObserver for Unobserved {
-    fn must_stop(&self) -> bool {
-        false
-    }
-
-    fn moved(&self, _: u64, _: u64) {}
-
-    fn found_big_key(&self, _: SlotId, _: u32, _: &str, _: u64, _: bool) {}
-}
+impl TransferObserver for Unobserved {}

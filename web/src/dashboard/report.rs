@@ -9,12 +9,11 @@ use admin_api::SlotSet;
 use admin_api::product::{
     EventReport, FailoverReport, GroupReport, MigrationReport, ProblemReport, ProductReport,
     ProxyReport, RemedyReport, RestartLossReport, SentinelReport, ServerReport,
-    SilentPrimaryReport,
 };
 use dashboard::stored::{ActionState, Group, GroupServer, PromotingState, Proxy, Slot, SyncState};
 use dashboard::{
-    BatchProgress, DashboardError, FailoverRecord, MonitoredGroup, Problem, ProductEvent,
-    ProductOverview, QueryLoad, ServerInfo, SilentPrimary, key_count,
+    BatchProgress, DashboardError, FailoverRecord, MonitoredGroup, Problem, ProductOverview,
+    QueryLoad, ServerInfo, key_count,
 };
 use routing::KeySpace;
 use serde::Deserialize;
@@ -71,20 +70,10 @@ pub(super) async fn events(
     }
     let (overview, _) = admin.last_overview().await?;
     let is_wanted =
-        |event: &&ProductEvent| selection.user.as_ref().is_none_or(|user| event.user == *user);
+        |event: &&EventReport| selection.user.as_ref().is_none_or(|user| event.user == *user);
     let events = overview.events.iter().rev().filter(is_wanted);
-    let events: Vec<_> = events.take(selection.limit.unwrap_or(usize::MAX)).map(event).collect();
+    let events: Vec<_> = events.take(selection.limit.unwrap_or(usize::MAX)).collect();
     Ok(reply::compact_json(&events))
-}
-
-fn event(event: &ProductEvent) -> EventReport {
-    EventReport {
-        time: event.time,
-        user: event.user.clone(),
-        action: event.action.clone(),
-        error: event.error.clone(),
-        is_queued: event.is_queued,
-    }
 }
 
 /// `GET /api/keyway/load`: the requests of each slot since the start of the proxies.
@@ -156,12 +145,12 @@ pub(super) fn report(
         waiting: slots(&|slot| slot.action.state == ActionState::Pending && !is_copied(slot)),
         moving: slots(&|slot| slot.action.state != ActionState::Nothing),
         is_paused: overview.is_paused,
-        silent_primaries: overview.silent_primaries.iter().map(silent_primary).collect(),
+        silent_primaries: overview.silent_primaries.clone(),
         failovers: overview.failovers.iter().rev().map(failover).collect(),
         import: overview.import.clone(),
         is_import_finished: overview.is_import_finished,
         last_backup: overview.last_backup_ms.map(|time| time / 1000),
-        events: overview.events.iter().rev().map(event).collect(),
+        events: overview.events.iter().rev().cloned().collect(),
     };
     set_problems(&mut report, overview.problems.iter().map(problem).collect());
     report
@@ -208,19 +197,6 @@ fn sentinel(addr: &str, overview: &ProductOverview) -> SentinelReport {
         None => (0, 0, None),
     };
     SentinelReport { addr: addr.to_owned(), error, groups, down }
-}
-
-fn silent_primary(silent: &SilentPrimary) -> SilentPrimaryReport {
-    SilentPrimaryReport {
-        group: silent.group,
-        addr: silent.addr.clone(),
-        seconds: silent.time.as_secs(),
-        silent: silent.silent,
-        observers: silent.observers,
-        is_dead: silent.is_dead,
-        replica: silent.candidate.as_ref().map(|candidate| candidate.addr.clone()),
-        obstacle: silent.obstacle.clone(),
-    }
 }
 
 fn failover(record: &FailoverRecord) -> FailoverReport {

@@ -141,7 +141,7 @@ fn server_answers(overview: &ProductOverview) -> BTreeMap<&str, Answer<'_, Serve
     for group in overview.product.groups() {
         let Some((primary, replicas)) = group.servers.split_first() else { continue };
         let silent = overview.silent_primaries.iter().find(|one| one.group == group.id);
-        let best = silent.and_then(|one| one.candidate.as_ref());
+        let best = silent.and_then(|one| one.replica.as_ref());
         for replica in replicas {
             let answer = answers.get_mut(replica.addr.as_str());
             let Some(info) = answer.and_then(|one| one.stats.as_mut()) else { continue };
@@ -149,8 +149,7 @@ fn server_answers(overview: &ProductOverview) -> BTreeMap<&str, Answer<'_, Serve
                 show_as_replica(info.to_mut(), &primary.addr);
             }
             // `codis-ha` promotes the replica with the shortest downtime, and one with older data would be refused.
-            if best.is_some_and(|best| best.addr != replica.addr) && info.contains_key(DOWN_SECONDS)
-            {
+            if best.is_some_and(|best| *best != replica.addr) && info.contains_key(DOWN_SECONDS) {
                 info.to_mut().insert(DOWN_SECONDS.to_owned(), "-1".to_owned());
             }
         }

@@ -177,6 +177,11 @@ impl Servers {
             .map_err(|error| unanswered(addr, &error))
     }
 
+    /// The state in the last answer of a server, if it had one.
+    pub(crate) fn last_state(&self, addr: &str) -> Option<ServerState> {
+        self.last().get(addr)?.state.clone()
+    }
+
     /// Asks several servers at the same time.
     pub(crate) async fn refresh(&self, addrs: Vec<String>) {
         join_all(addrs.iter().map(|addr| self.info(addr))).await;

@@ -9,7 +9,7 @@ use admin_api::product::{WARNING_PREFIX, WARNING_SECONDS};
 use super::Control;
 use super::guard::{self, Consent};
 use crate::error::DashboardError;
-use crate::events::{OWN_NAME, now};
+use crate::events::now;
 use crate::product::fitness::{Demands, Flaw, Role, Server, Severity, flaws};
 use crate::product::{Refusal, ServerState};
 
@@ -93,11 +93,12 @@ impl Control {
     pub(crate) async fn warn(&self, text: Option<String>) {
         let Some(warning) = text.map(|text| format!("{WARNING_PREFIX}{text}")) else { return };
         if self
-            .events()
+            .events
+            .all()
             .iter()
             .all(|event| event.action != warning || event.time + WARNING_SECONDS <= now())
         {
-            self.note(OWN_NAME, warning, None).await;
+            self.report(warning).await;
         }
     }
 }

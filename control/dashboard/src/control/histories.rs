@@ -16,7 +16,7 @@ use crate::clients::servers::LastAnswer;
 use crate::clients::store::Document;
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::events::{OWN_NAME, now};
+use crate::events::now;
 use crate::product::{Comparison, Lineage, Mandate, Product, Scene, Sight, compare};
 
 /// See the module.
@@ -68,7 +68,7 @@ pub(crate) fn compare_groups(
     };
     control.read(|product| {
         let mut processes: BTreeMap<&str, Vec<&String>> = BTreeMap::new();
-        for server in product.groups().flat_map(|group| &group.servers) {
+        for server in product.servers() {
             if let Some(id) = run_id(&server.addr) {
                 processes.entry(id).or_default().push(&server.addr);
             }
@@ -97,18 +97,18 @@ pub(crate) fn compare_groups(
     })
 }
 
-/// Compares one group. `None`: it has no server.
-pub(crate) fn compare_group(control: &Control, id: u16, mandate: &Mandate) -> Option<Comparison> {
-    compare_groups(control, |group| (group.id == id).then(|| mandate.clone())).remove(&id)
+impl Control {
+    /// Compares one group, without a mandate to change it. `None`: it has no server.
+    pub(crate) fn comparison(&self, id: u16) -> Option<Comparison> {
+        compare_groups(self, |group| (group.id == id).then(Mandate::default)).remove(&id)
+    }
 }
 
 /// Asks the servers of a group again. Those that have timed out would only delay this.
 pub(crate) async fn refresh(control: &Control, id: u16) {
-    let servers = control.read(|product| product.group(id).map(|group| group.servers.clone()));
-    let is_late = |addr: &String| control.servers.last().get(addr).is_some_and(LastAnswer::is_late);
-    let addrs =
-        servers.into_iter().flatten().map(|server| server.addr).filter(|addr| !is_late(addr));
-    control.servers.refresh(addrs.collect()).await;
+    let mut addrs = control.servers_of(id);
+    addrs.retain(|addr| !control.servers.last().get(addr).is_some_and(LastAnswer::is_late));
+    control.servers.refresh(addrs).await;
 }
 
 /// Stores what the last answers show of a group, with a further change.
@@ -118,7 +118,7 @@ pub(crate) async fn update(
     edit: impl FnOnce(&mut Lineage),
 ) -> Result<(), DashboardError> {
     let saving = control.histories.saving.lock().await;
-    let compared = compare_group(control, id, &Mandate::default());
+    let compared = control.comparison(id);
     let mut lineage = compared.map_or_else(|| Lineage::unknown(id), |one| one.lineage);
     edit(&mut lineage);
     let before = control.histories.of(id);
@@ -129,15 +129,13 @@ pub(crate) async fn update(
         // A group with this number may have existed before.
         control.store.load_document(Document::History(id)).await.map_err(DashboardError::Store)?;
     }
-    control
-        .store_document(Document::History(id), serde_json::to_vec(&lineage).unwrap_or_default())
-        .await?;
+    control.store_document(Document::History(id), &lineage).await?;
     control.histories.lineages.borrow_mut().insert(id, lineage.clone());
     drop(saving);
     control.changed.notify_waiters();
     if let Some(event) = event(&before, &lineage) {
         warn!(control.log, "a primary has returned changed"; "group" => id, "result" => &event);
-        control.note(OWN_NAME, format!("group {id}: {event}"), None).await;
+        control.report(format!("group {id}: {event}")).await;
     }
     Ok(())
 }

@@ -21,6 +21,19 @@ impl Control {
         self.read(|product| product.primary(group)?.parse().ok())
     }
 
+    /// The addresses of the servers of a group, the primary first.
+    pub(crate) fn servers_of(&self, group: u16) -> Vec<String> {
+        self.read(|product| {
+            let servers = product.group(group).into_iter().flat_map(|group| &group.servers);
+            servers.map(|server| server.addr.clone()).collect()
+        })
+    }
+
+    /// Whether writes wait for replicas.
+    pub(crate) fn is_durable(&self) -> bool {
+        self.read(|product| !product.durability().mode.is_off())
+    }
+
     /// The addresses of the servers of all groups.
     pub(crate) fn all_servers(&self) -> Vec<String> {
         self.read(|product| product.servers().map(|server| server.addr.clone()).collect())

@@ -13,7 +13,7 @@
 
 use std::cell::RefCell;
 
-use coordinator::codis3::{ActionState, PromotingState};
+use coordinator::codis3::ActionState;
 use serde::{Deserialize, Serialize};
 use slog::warn;
 use tokio::sync::Mutex;
@@ -21,8 +21,8 @@ use tokio::sync::Mutex;
 use crate::clients::store::Document;
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::events::{OWN_NAME, now};
-use crate::product::{Cause, Loss, ServerState, slot_set, slots_at_risk};
+use crate::events::now;
+use crate::product::{Cause, Loss, ServerState, is_promoting, slot_set, slots_at_risk};
 
 const RECORDS_MAX: usize = 100;
 
@@ -191,7 +191,7 @@ pub(crate) async fn report(control: &Control, group: u16) -> Result<(), Dashboar
     }
     warn!(control.log, "failover"; "group" => group, "old" => &old, "new" => &new, "result" => &loss);
     let event = format!("failover of group {group} from {old} to {new}: {loss}");
-    control.note(OWN_NAME, event, None).await;
+    control.report(event).await;
     Ok(())
 }
 
@@ -207,16 +207,14 @@ pub(crate) fn describe(offset: u64, least: Loss) -> String {
 /// Reads the exact loss from the last answers of a group's old primaries, before they become replicas. After a restart,
 /// it stays unknown.
 pub(crate) async fn correct(control: &Control, group: u16) -> Result<(), DashboardError> {
-    let state = |addr: &str| control.servers.last().get(addr)?.state.clone();
+    let state = |addr: &str| control.servers.last_state(addr);
     let is_open = |record: &FailoverRecord| {
         record.group == group
             && record.stage == Stage::Reported
             && !record.is_exact
             && state(&record.old).is_some()
     };
-    let is_promoting = control.read(|product| {
-        product.group(group).is_some_and(|one| one.promoting.state != PromotingState::Nothing)
-    });
+    let is_promoting = control.read(|product| is_promoting(product, group));
     while !is_promoting && control.losses.records.borrow().iter().any(is_open) {
         let corrected = change(control, |records| {
             let record = records.iter_mut().find(|record| is_open(record))?;
@@ -240,7 +238,7 @@ pub(crate) async fn correct(control: &Control, group: u16) -> Result<(), Dashboa
             false => "it may have restarted, so its last writes are unknown".to_owned(),
         };
         warn!(control.log, "an old primary has returned"; "server" => &old, "result" => &result);
-        control.note(OWN_NAME, format!("the old primary {old} has returned: {result}"), None).await;
+        control.report(format!("the old primary {old} has returned: {result}")).await;
     }
     Ok(())
 }
@@ -254,8 +252,7 @@ async fn change<T>(
     let mut records = control.losses.records.borrow().clone();
     let result = edit(&mut records);
     if records != *control.losses.records.borrow() {
-        let encoded = serde_json::to_vec(&records).unwrap_or_default();
-        control.store_document(Document::Failovers, encoded).await?;
+        control.store_document(Document::Failovers, &records).await?;
         control.losses.records.replace(records);
     }
     Ok(result)

@@ -10,9 +10,9 @@ use admin_api::moves::MoveOptions;
 use routing::BackendAddr;
 use transfer::{KeyTransfer, TransferContext, TransferObserver, TransferRequest};
 
-use super::{Control, histories};
+use super::Control;
 use crate::error::DashboardError;
-use crate::product::{Batch, Mandate, Position, PrimaryState, Refusal, is_promoting, slot_set};
+use crate::product::{Batch, Position, PrimaryState, Refusal, is_promoting, slot_set};
 
 /// The processes that were the primaries of some groups, and had their data. It cannot outlast the term of its leader.
 pub(crate) struct CheckedPrimaries<'c> {
@@ -48,7 +48,7 @@ impl Control {
             format!("{error}, so it is unknown whether it has the data of group {group}")
         })?;
         let has_data = || {
-            histories::compare_group(self, group, &Mandate::default()).is_some_and(|compared| {
+            self.comparison(group).is_some_and(|compared| {
                 compared.primary == PrimaryState::Serving
                     && compared.rescuer.is_none()
                     && compared.lineage.run_id == state.run_id
@@ -56,13 +56,7 @@ impl Control {
         };
         if !has_data() {
             // A new process is compared with its replicas.
-            let servers =
-                self.read(|product| product.group(group).map(|group| group.servers.clone()));
-            self.servers
-                .refresh(
-                    servers.into_iter().flatten().skip(1).map(|replica| replica.addr).collect(),
-                )
-                .await;
+            self.servers.refresh(self.servers_of(group).into_iter().skip(1).collect()).await;
         }
         if !has_data() {
             return Err(format!(

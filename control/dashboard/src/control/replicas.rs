@@ -15,8 +15,8 @@ use routing::durability::{DurabilityMode, RunIds};
 use tokio::time::{Instant, sleep, timeout};
 use transfer::{AwaitedReplicas, Confirmation, Replicas, Side};
 
-use super::{Control, histories};
-use crate::product::{Mandate, ServerState, followers};
+use super::Control;
+use crate::product::{ServerState, followers};
 
 /// The pause between two questions for the offset of a replica, and the time that it gets before the set is read again.
 const OFFSET_PAUSE: Duration = Duration::from_millis(10);
@@ -33,7 +33,7 @@ impl Control {
         {
             return AwaitedReplicas::default();
         }
-        let is_durable = self.read(|product| !product.durability().mode.is_off());
+        let is_durable = self.is_durable();
         let is_needed = side == Side::Target || self.settings.failover.mode == FailoverMode::On;
         let readers = self.read(|product| {
             let replicas = product.group(group)?.servers.iter().skip(1);
@@ -125,6 +125,7 @@ pub(crate) async fn have_all(
     };
     // ORDER: the comparison uses the answers that had the offset (INVARIANT I-5).
     timeout(OFFSET_TIMEOUT, compared).await == Ok(Some(()))
-        && histories::compare_group(control, group, &Mandate::default())
+        && control
+            .comparison(group)
             .is_some_and(|compared| !servers.keys().any(|addr| compared.lineage.has_refused(addr)))
 }

@@ -142,7 +142,7 @@ impl Control {
     /// Sends all slots to one proxy.
     pub(crate) async fn fill_proxy(&self, proxy: &Proxy) -> Result<(), String> {
         let _turn = self.filling(&proxy.token).lock_owned().await;
-        self.check_current().map_err(|error| error.to_string())?;
+        self.check_current()?;
         if self.read(|product| product.proxy(&proxy.token).is_none()) {
             // It would never receive later updates.
             return Err("it was removed from the product".to_owned());

@@ -72,7 +72,7 @@ fn proxy_addrs(product: &Product) -> Vec<String> {
 }
 
 fn server_addrs(product: &Product) -> Vec<String> {
-    distinct(product.groups().flat_map(|group| &group.servers).map(|server| &server.addr))
+    distinct(product.servers().map(|server| &server.addr))
 }
 
 fn distinct<'a>(addrs: impl Iterator<Item = &'a String>) -> Vec<String> {

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin_api::product::{EventReport, SilentPrimaryReport};
 use config::FailoverMode;
 use coordinator::codis3::Dashboard;
 use tokio::time::Instant;
 
 use crate::clients::observer::Observations;
 use crate::control::losses::FailoverRecord;
-use crate::events::{ProductEvent, RequestCounts};
-use crate::operations::failover::SilentPrimary;
+use crate::events::RequestCounts;
 use crate::operations::migrations::BatchProgress;
 use crate::problem::Problem;
 use crate::product::{Product, RestartLoss};
@@ -54,7 +54,7 @@ pub struct ProductOverview {
     /// The limit of each migration in keys per second; 0: none.
     pub keys_per_second: u64,
     /// The last changes.
-    pub events: Vec<ProductEvent>,
+    pub events: Vec<EventReport>,
     /// The number of requested changes.
     pub requests: RequestCounts,
     /// Why proxies have no lease although they need one, by token.
@@ -64,7 +64,7 @@ pub struct ProductOverview {
     /// The versions of the running dashboards by their address, if they have a coordinator.
     pub dashboards: BTreeMap<String, String>,
     /// The primaries that do not answer.
-    pub silent_primaries: Vec<SilentPrimary>,
+    pub silent_primaries: Vec<SilentPrimaryReport>,
     /// The servers that answer, but do not have their role.
     pub wrong_roles: BTreeSet<String>,
     /// The last loss of data at a restart, by group.

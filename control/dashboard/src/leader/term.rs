@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use admin_api::product::SilentPrimaryReport;
 use coordinator::CoordinatorError;
 use slog::{Logger, info, warn};
 
@@ -20,7 +21,7 @@ use crate::leader::polling::Polling;
 use crate::leader::problems::{open_ports, product as problems};
 use crate::leader::standby::Standby;
 use crate::leader::{isolation, orders, reachability};
-use crate::operations::failover::{Failover, SilentPrimary};
+use crate::operations::failover::Failover;
 use crate::operations::keys::backups::Backups;
 use crate::operations::keys::imports::Imports;
 use crate::operations::members::panels::follow_dashboards;
@@ -160,7 +161,11 @@ impl Leader {
     }
 
     /// What needs attention.
-    fn problems(&self, all: &BTreeMap<u16, Comparison>, silent: &[SilentPrimary]) -> Vec<Problem> {
+    fn problems(
+        &self,
+        all: &BTreeMap<u16, Comparison>,
+        silent: &[SilentPrimaryReport],
+    ) -> Vec<Problem> {
         let control = &self.control;
         if let Some(outdated) = control.outdated_problem() {
             // All others would be derived from the wrong product.
@@ -206,9 +211,9 @@ impl Leader {
             migrations: self.operations.migrations.progress(),
             draining: self.operations.migrations.draining(),
             is_paused: self.operations.migrations.is_paused(),
-            keys_per_second: self.operations.migrations.keys_per_second(),
-            events: self.control.events(),
-            requests: self.control.event_counts(),
+            keys_per_second: self.operations.migrations.rates().0,
+            events: self.control.events.all(),
+            requests: self.control.events.counts(),
             missing_leases: self.control.leases.missing(),
             dashboards: self.health.dashboards(),
             epoch: self.control.epoch(),

@@ -12,7 +12,7 @@ use crate::control::Control;
 use crate::error::DashboardError;
 use crate::order::OrderResult;
 use crate::product::fitness::Severity;
-use crate::product::{ProductChange, Refusal};
+use crate::product::{Product, ProductChange, Refusal};
 
 /// How long the order waits for the replicas to join.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -89,15 +89,8 @@ async fn check_product(control: &Control) -> Result<(), DashboardError> {
             .map_err(|error| Refusal::new(format!("the proxy {}: {error}", proxy.admin_addr)))?;
         check_proxy(&proxy, &stats, DurabilityMode::On)?;
     }
-    let primaries = control.read(|product| {
-        Vec::from_iter(
-            product
-                .used_groups()
-                .into_iter()
-                .filter_map(|id| product.primary(id).map(str::to_owned)),
-        )
-    });
-    for addr in primaries {
+    for addr in control.read(Product::used_groups).into_iter().filter_map(|id| control.primary(id))
+    {
         // One that does not answer gets no set, and `status` reports its Sentinels when it does.
         if let Err(refusal @ DashboardError::Refused(_)) =
             control.refuse_flaw(&addr, Severity::Contested).await

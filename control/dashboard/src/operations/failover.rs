@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use admin_api::product::SilentPrimaryReport;
 use config::FailoverMode;
 use coordinator::codis3::{Dashboard, Group, PromotingState, Proxy};
 use slog::{info, warn};
@@ -27,12 +28,11 @@ use crate::clients::detector::Detector;
 use crate::clients::observer::Observer;
 use crate::clients::observers::Observers;
 use crate::control::{Control, histories};
-use crate::events::{OWN_NAME, now};
+use crate::events::now;
 use crate::operations::promotions::{self, Promoted};
 use crate::operations::sentinels;
 use crate::product::{
-    Candidate, Cause, Comparison, Mandate, PrimaryState, Product, ReplicaState, Silence,
-    check_migrations,
+    Cause, Comparison, Mandate, PrimaryState, Product, ReplicaState, Silence, check_migrations,
 };
 
 /// How often the list of dashboards is read.
@@ -43,27 +43,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// One dashboard cannot know whether a primary still answers the proxies of Codis.
 const NO_SECOND_OBSERVER: &str = "no other dashboard, and no proxy of Keyway, can confirm it";
-
-/// A primary that some observers do not reach.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SilentPrimary {
-    /// The group.
-    pub group: u16,
-    /// The primary.
-    pub addr: String,
-    /// For how long it has been silent.
-    pub time: Duration,
-    /// The observers without an answer, and all of them.
-    pub silent: usize,
-    /// See `silent`.
-    pub observers: usize,
-    /// Whether it is dead.
-    pub is_dead: bool,
-    /// The replica that should take over.
-    pub candidate: Option<Candidate>,
-    /// Why no replica takes over by itself.
-    pub obstacle: Option<String>,
-}
 
 /// The last attempt to replace the primary of a group.
 struct Takeover {
@@ -136,18 +115,21 @@ impl Failover {
     }
 
     /// The primaries without an answer.
-    pub(crate) fn silent_primaries(&self, all: &BTreeMap<u16, Comparison>) -> Vec<SilentPrimary> {
+    pub(crate) fn silent_primaries(
+        &self,
+        all: &BTreeMap<u16, Comparison>,
+    ) -> Vec<SilentPrimaryReport> {
         let silent = |(group, compared): (&u16, &Comparison)| {
             let addr = self.control.primary(*group)?;
             let silence = self.detector.silence(&addr)?;
             let is_dead = self.dead_for(&addr).is_some();
-            Some(SilentPrimary {
+            Some(SilentPrimaryReport {
                 group: *group,
-                time: silence.time(),
+                seconds: silence.time().as_secs(),
                 silent: silence.silent_for(Duration::ZERO),
                 observers: silence.observers(),
                 is_dead,
-                candidate: compared.candidate.clone().ok().filter(|_| is_dead),
+                replica: compared.candidate.clone().ok().filter(|_| is_dead).map(|one| one.addr),
                 obstacle: self.hindrance(*group, compared).filter(|_| is_dead),
                 addr,
             })
@@ -197,7 +179,7 @@ impl Failover {
             format!("group {group}: the primary {addr} is dead{}", advice.unwrap_or_default());
         // The next round must not wait for the coordinator.
         let term = Rc::clone(control);
-        control.spawn(async move { term.note(OWN_NAME, event, obstacle).await });
+        control.spawn(async move { term.report_result(event, obstacle).await });
     }
 
     /// Whether the next attempt to replace the primary of a group may begin.
@@ -230,7 +212,7 @@ impl Failover {
                 Ok(Promoted::WithoutPrimary) | Err(_) => return,
             };
             warn!(term.log, "failover"; "group" => group, "old" => old, "new" => &new, "result" => error.as_ref().unwrap_or(&action));
-            term.note(OWN_NAME, format!("failover of group {group} to {new}: {action}"), error).await;
+            term.report_result( format!("failover of group {group} to {new}: {action}"), error).await;
         });
     }
 

@@ -8,7 +8,7 @@ use crate::control::guard::{self, Consent, copies};
 use crate::control::{Control, all_slots, strict};
 use crate::error::DashboardError;
 use crate::operations::{new_servers, roles};
-use crate::product::{Product, Refusal, plan_import};
+use crate::product::{Refusal, plan_import};
 
 pub(crate) async fn cancel_synchronization(
     control: &Control,
@@ -80,9 +80,7 @@ pub(crate) async fn resend_group(control: &Control, group: u16) -> Result<(), Da
 
 /// Notes that all proxies have the current version of a group.
 async fn set_in_sync(control: &Control, group: u16) -> Result<(), DashboardError> {
-    let changes =
-        |product: &Product| Ok(product.set_out_of_sync(group, false).into_iter().collect());
-    control.change(changes).await.map(drop)
+    control.change_if(|product| product.set_out_of_sync(group, false)).await.map(drop)
 }
 
 pub(crate) async fn set_replica_reads(

@@ -29,17 +29,12 @@ use crate::clients::observer::Observer;
 use crate::clients::observers::silent_to_most;
 use crate::control::replicas::have_all;
 use crate::control::{Control, histories};
-use crate::events::OWN_NAME;
 use crate::operations::failover::Failover;
 use crate::problem::Problem;
 use crate::product::durability::InSyncSet;
 use crate::product::{Comparison, Mandate, PrimaryState, ProductChange, is_promoting};
 
 const PERIOD: Duration = Duration::from_millis(200);
-
-fn is_off(control: &Control) -> bool {
-    control.read(|product| product.durability().mode.is_off())
-}
 
 /// A set that should be stored.
 struct SetChange {
@@ -66,7 +61,7 @@ struct GroupWatch {
 pub(crate) async fn watch(control: Rc<Control>, observer: Rc<Observer>, failover: Rc<Failover>) {
     let mut groups = BTreeMap::new();
     loop {
-        while is_off(&control) {
+        while !control.is_durable() {
             groups.clear();
             control.changed.notified().await;
         }
@@ -142,14 +137,14 @@ async fn store(control: &Control, group: u16, primary: &str, old: &InSyncSet, ne
         }
         return drop(control.send_settings().await);
     }
-    let stored = control.change(|product| {
+    let stored = control.change_if(|product| {
         let mut next = product.durability().clone();
         let is_same = next.set_of(group) == *old && product.primary(group) == Some(primary);
         let is_valid = is_same && !next.mode.is_off() && !is_promoting(product, group);
         next.replace(group, new.clone());
-        Ok(Vec::from_iter(is_valid.then_some(ProductChange::Durability(next))))
+        is_valid.then_some(ProductChange::Durability(next))
     });
-    if stored.await.is_ok_and(|changes| !changes.is_empty()) {
+    if stored.await.unwrap_or(false) {
         for (from, to, text) in [(old, &new, "is not in sync any more"), (&new, old, "is in sync")]
         {
             for addr in from
@@ -157,9 +152,7 @@ async fn store(control: &Control, group: u16, primary: &str, old: &InSyncSet, ne
                 .keys()
                 .filter(|addr| *addr != primary && !to.members.contains_key(*addr))
             {
-                control
-                    .note(OWN_NAME, format!("group {group}: the replica {addr} {text}"), None)
-                    .await;
+                control.report(format!("group {group}: the replica {addr} {text}")).await;
             }
         }
     }

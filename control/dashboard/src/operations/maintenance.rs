@@ -18,12 +18,10 @@ use crate::control::guard::Consent;
 use crate::control::notes::Maintained;
 use crate::control::{Control, histories, strict};
 use crate::error::DashboardError;
-use crate::events::{OWN_NAME, now};
+use crate::events::now;
 use crate::operations::{groups, promotions};
 use crate::order::OrderResult;
-use crate::product::{
-    Cause, Comparison, Mandate, PrimaryState, Product, Refusal, ReplicaState, check_migrations,
-};
+use crate::product::{Cause, Comparison, PrimaryState, Refusal, ReplicaState, check_migrations};
 
 /// How long the other servers may take to follow a new primary, and how often that is checked.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(40);
@@ -49,7 +47,7 @@ pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String, Dashb
     }
     let info = control.servers.info(addr).await;
     let info = info.map_err(|error| DashboardError::Server(format!("{addr}: {error}")))?;
-    let compared = histories::compare_group(control, group.id, &Mandate::default());
+    let compared = control.comparison(group.id);
     let is_only_copy = |one: Comparison| {
         one.primary == PrimaryState::Lost
             || one.replicas.contains(&(addr.to_owned(), ReplicaState::OnlyCopy))
@@ -64,7 +62,7 @@ pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String, Dashb
     let is_primary = group.servers.first().is_some_and(|first| first.addr == addr);
     if is_primary {
         histories::refresh(control, group.id).await;
-        let compared = histories::compare_group(control, group.id, &Mandate::default());
+        let compared = control.comparison(group.id);
         let has_spare = compared
             .as_ref()
             .is_some_and(|one| one.current.iter().filter(|other| *other != addr).count() > 1);
@@ -84,7 +82,7 @@ pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String, Dashb
             sleep(LOOK_PAUSE).await;
         }
     }
-    let serves_reads = control.read(|product| serves_reads(product, addr));
+    let serves_reads = control.read(|product| product.serves_reads(addr));
     if serves_reads {
         groups::set_replica_reads(control, Some(group.id), Some(addr), false).await?;
     }
@@ -92,7 +90,7 @@ pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String, Dashb
     let known = control.maintained.borrow().get(addr).map(|known| known.serves_reads);
     let serves_reads = serves_reads || known.unwrap_or_default();
     control.maintained.borrow_mut().insert(addr.to_owned(), Maintained { run_id, serves_reads });
-    control.store_document(Document::Maintenance, encoded(control)).await?;
+    control.store_document(Document::Maintenance, &control.maintained).await?;
     let warning = match has_other_replica(control, group.id, addr).await {
         true => String::new(),
         false => {
@@ -132,17 +130,10 @@ pub(crate) async fn expect_restore(
 
 /// Whether another replica of the group is up to date, and answers.
 async fn has_other_replica(control: &Control, group: u16, addr: &str) -> bool {
-    let current = histories::compare_group(control, group, &Mandate::default())
-        .map(|one| one.current)
-        .unwrap_or_default();
-    let others: Vec<String> = control.read(|product| {
-        // After a promotion, their synchronization is still pending.
-        let replicas = product.group(group).into_iter().flat_map(|one| one.servers.iter().skip(1));
-        replicas
-            .map(|one| one.addr.clone())
-            .filter(|other| other != addr && current.contains(other))
-            .collect()
-    });
+    let current = control.comparison(group).map(|one| one.current).unwrap_or_default();
+    // After a promotion, their synchronization is still pending.
+    let replicas = control.servers_of(group).into_iter().skip(1);
+    let others = Vec::from_iter(replicas.filter(|other| other != addr && current.contains(other)));
     control.servers.silent(&others, PERIOD).await.len() < others.len()
 }
 
@@ -151,11 +142,6 @@ fn other_in_maintenance(control: &Control, group: &Group, addr: &str) -> Option<
     let maintained = control.maintained.borrow();
     let mut others = group.servers.iter().filter(|server| server.addr != addr);
     others.find(|server| maintained.contains_key(&server.addr)).map(|server| server.addr.clone())
-}
-
-fn serves_reads(product: &Product, addr: &str) -> bool {
-    let servers = product.groups().flat_map(|group| &group.servers);
-    servers.filter(|server| server.addr == addr).any(|server| server.replica_group)
 }
 
 /// Waits until an old primary follows the new one, unless it is too old for that.
@@ -175,7 +161,7 @@ async fn wait_for_role(
                     | ReplicaState::TooOld
             )
     };
-    let compared = || histories::compare_group(control, group, &Mandate::default());
+    let compared = || control.comparison(group);
     while !compared().is_some_and(|one| one.replicas.iter().any(is_settled)) {
         if Instant::now() >= deadline {
             let text = format!("{addr} does not follow the new primary yet: repeat the request");
@@ -186,18 +172,11 @@ async fn wait_for_role(
     Ok(())
 }
 
-fn encoded(control: &Control) -> Vec<u8> {
-    serde_json::to_vec(&*control.maintained.borrow()).unwrap_or_default()
-}
-
 /// Uses servers again after their restart.
 pub(crate) async fn run(control: Rc<Control>) {
     loop {
         let restarted = control.maintained.borrow().clone().into_iter().find(|(addr, server)| {
-            let last = control.servers.last();
-            last.get(addr)
-                .and_then(|one| one.state.as_ref())
-                .is_some_and(|state| state.run_id != server.run_id)
+            control.servers.last_state(addr).is_some_and(|state| state.run_id != server.run_id)
         });
         if let Some((addr, server)) = restarted {
             let error =
@@ -205,8 +184,8 @@ pub(crate) async fn run(control: Rc<Control>) {
             info!(control.log, "a server has restarted after its maintenance"; "server" => &addr,
                 "error" => &error);
             control.maintained.borrow_mut().remove(&addr);
-            control.save_document(Document::Maintenance, encoded(&control)).await;
-            control.note(OWN_NAME, format!("use {addr} again after its maintenance"), error).await;
+            control.save_document(Document::Maintenance, &control.maintained).await;
+            control.report_result(format!("use {addr} again after its maintenance"), error).await;
         }
         sleep(PERIOD).await;
     }

@@ -34,7 +34,6 @@ use crate::clients::proxies::Unanswered;
 use crate::control::guard::Consent;
 use crate::control::{Control, codis_proxies};
 use crate::error::DashboardError;
-use crate::events::OWN_NAME;
 use crate::operations::sentinels;
 use crate::order::{Order, OrderResult};
 use crate::problem::{Problem, Remedy};
@@ -98,7 +97,7 @@ impl Members {
             info!(control.log, "a drained proxy has no clients left and was stopped";
                 "proxy" => &proxy.admin_addr, "error" => &error);
             let action = format!("remove the drained proxy {}", proxy.admin_addr);
-            control.note(OWN_NAME, action, error).await;
+            control.report_result(action, error).await;
         } else if !stats.online && !stats.closed {
             if let Err(error) = bring_online(control, self, proxy).await {
                 warn!(control.log, "cannot start a proxy"; "proxy" => &proxy.admin_addr, "error" => error);
@@ -251,14 +250,12 @@ async fn bring_online(control: &Control, members: &Members, proxy: &Proxy) -> Re
     // ORDER: with its slots, the proxy connects to the primaries.
     self::expectations::send_first(control, proxy).await.map_err(failed)?;
     control.fill_proxy(proxy).await.map_err(failed)?;
-    crate::operations::placement::check_proxy(control, proxy)
-        .await
-        .map_err(|refusal| refusal.to_string())?;
+    crate::operations::placement::check_proxy(control, proxy).await?;
     control.enroll(proxy, true).await.map_err(failed)?;
-    codis_proxies::check_joining(control, proxy).await.map_err(|refusal| refusal.to_string())?;
+    codis_proxies::check_joining(control, proxy).await?;
     let membership = members.departed.membership(&proxy.token).lock_owned().await;
-    control.check_current().map_err(|error| error.to_string())?;
-    known_proxy(control, &proxy.token).map_err(|refusal| refusal.to_string())?;
+    control.check_current()?;
+    known_proxy(control, &proxy.token)?;
     control.proxies.start(proxy).await.map_err(failed)?;
     drop(membership);
     let sentinels = control.read(|product| product.sentinels().clone());

@@ -49,9 +49,9 @@ use transfer::{RunIds, SwitchMark};
 use self::drain::Drain;
 pub use self::running::BatchProgress;
 use self::running::Running;
+use crate::clients::store::Document;
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::events::OWN_NAME;
 use crate::product::{Batch, batch_with_source_user, slot_set};
 
 /// The delay after an error.
@@ -139,10 +139,19 @@ impl Migrations {
         }
     }
 
-    /// The settings for the next leader.
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    /// Stores what the next leader relies on.
+    pub(crate) async fn store(&self) -> Result<(), DashboardError> {
+        self.control.store_document(Document::Migrations, &self.stored()).await
+    }
+
+    /// The same for a change whose loss is harmless.
+    async fn save(&self) {
+        self.control.save_document(Document::Migrations, &self.stored()).await;
+    }
+
+    fn stored(&self) -> Stored {
         let (keys_per_second, bytes_per_second) = self.rates();
-        let stored = Stored {
+        Stored {
             is_paused: self.is_paused.get(),
             keys_per_second,
             bytes_per_second,
@@ -151,8 +160,7 @@ impl Migrations {
             run_ids: self.run_ids.borrow().clone(),
             switches: self.switches.borrow().clone().into_iter().collect(),
             kept_keys: self.kept_keys.borrow().clone(),
-        };
-        serde_json::to_vec(&stored).unwrap_or_default()
+        }
     }
 
     pub(crate) fn is_paused(&self) -> bool {
@@ -172,10 +180,6 @@ impl Migrations {
     /// The limits for keys and bytes per second.
     pub(crate) fn rates(&self) -> (u64, u64) {
         self.rates.get()
-    }
-
-    pub(crate) fn keys_per_second(&self) -> u64 {
-        self.rates().0
     }
 
     /// Lets the keys of running batches return to their source. False if no batch that can be cancelled has one of the
@@ -299,10 +303,10 @@ impl Migrations {
             let text = format!(
                 "compare {all} keys of slots {slots} after their move: {different} differ, which clients may have changed meanwhile"
             );
-            control.note(OWN_NAME, text, None).await;
+            control.report(text).await;
         }
         if let Some(text) = running.note_of_large_keys() {
-            control.note(OWN_NAME, text, None).await;
+            control.report(text).await;
         }
         control.changed.notify_waiters();
     }

@@ -19,7 +19,6 @@ use crate::clients::store::Document;
 use crate::control::guard::{self, Consent};
 use crate::control::{Control, all_slots};
 use crate::error::DashboardError;
-use crate::events::OWN_NAME;
 use crate::order::OrderResult;
 use crate::product::{Operation, Product, ProductChange, Refusal};
 
@@ -60,21 +59,15 @@ async fn resume(control: &Control) -> Result<(), String> {
     let before = control.read(Product::clone);
     let mut rules = RuleSet::of(pending.rules.clone());
     if pending.wait_ms.is_some() {
-        let stored = control
-            .store
-            .load_document(Document::ConfirmedRules)
-            .await
-            .map_err(|error| error.to_string())?;
+        let stored = control.store.load_document(Document::ConfirmedRules).await;
+        let stored = stored.map_err(|error| error.to_string())?;
         // A proxy that has confirmed them uses none of their keys, so it need not answer now.
         if serde_json::from_slice(&stored).ok().as_ref() != Some(&pending) {
-            control.send_settings().await.map_err(|error| error.to_string())?;
-            note_confirmed(control, &pending).await?;
+            control.send_settings().await?;
+            control.store_document(Document::ConfirmedRules, &pending).await?;
         }
-        let checked = control
-            .check_primaries(searched_groups(&before))
-            .await
-            .map_err(|error| error.to_string())?;
-        let check_driver = &|| checked.check_settled().map_err(|refusal| refusal.to_string());
+        let checked = control.check_primaries(searched_groups(&before)).await?;
+        let check_driver = &|| checked.check_settled().map_err(String::from);
         let change = RuleChange {
             old: &pending.rules,
             new,
@@ -84,15 +77,13 @@ async fn resume(control: &Control) -> Result<(), String> {
             replicas: &|primary, side| replicas(control, primary, side),
         };
         rules = Box::pin(change.resume()).await?;
-        checked.confirm().await.map_err(|error| error.to_string())?;
+        checked.confirm().await?;
     }
     let verb = if rules.rules == *new { "complete" } else { "undo" };
     let result = set(control, &before, rules).await;
     // A proxy that has missed the end gets it when it answers.
     if control.read(|product| product.placement().next.is_none()) {
-        control
-            .note(OWN_NAME, format!("{verb} an interrupted change of the placement rules"), None)
-            .await;
+        control.report(format!("{verb} an interrupted change of the placement rules")).await;
     }
     result
 }
@@ -117,7 +108,7 @@ pub(crate) async fn change(
     let checked = control
         .check_primaries(searched_groups(&before).into_iter().filter(|_| moves_keys))
         .await?;
-    let check_driver = &|| checked.check_settled().map_err(|refusal| refusal.to_string());
+    let check_driver = &|| checked.check_settled().map_err(String::from);
     let change = RuleChange {
         old,
         new: &new,
@@ -133,21 +124,12 @@ pub(crate) async fn change(
 
     let step = async |rules: RuleSet| {
         if rules.rules == new {
-            checked.confirm().await.map_err(|error| error.to_string())?;
+            checked.confirm().await?;
         }
         set(control, &before, rules).await
     };
     Box::pin(change.run(&plan, &proxies, step)).await.map_err(Refusal::new)?;
     Ok(OrderResult::Done)
-}
-
-/// Stores that all proxies have these pending rules.
-async fn note_confirmed(control: &Control, pending: &RuleSet) -> Result<(), String> {
-    let encoded = serde_json::to_vec(pending).unwrap_or_default();
-    control
-        .store_document(Document::ConfirmedRules, encoded)
-        .await
-        .map_err(|error| error.to_string())
 }
 
 fn replicas<'c>(control: &'c Control, primary: &BackendAddr, side: Side) -> AwaitedReplicas<'c> {
@@ -176,16 +158,16 @@ async fn set(control: &Control, before: &Product, set: RuleSet) -> Result<(), St
         ))
     };
     let unconfirmed = [(Document::ConfirmedRules, Some(b"null".to_vec()))];
-    control.change_with(&unconfirmed, plan).await.map_err(|error| error.to_string())?;
+    control.change_with(&unconfirmed, plan).await?;
     // New rules wait for the requests of all slots. An update only ends those of a primary that hangs if it names its slots.
-    control.fill(&all_slots()).await.map_err(|error| error.to_string())?;
+    control.fill(&all_slots()).await?;
     if set.next.is_none() {
         return Ok(());
     }
     // One may have joined meanwhile, and those without a lease get no updates.
-    let reports = reports(control).await.map_err(|error| error.to_string())?;
+    let reports = reports(control).await?;
     match reports.iter().all(|(report, _)| report.placement == set) {
-        true => note_confirmed(control, &set).await,
+        true => Ok(control.store_document(Document::ConfirmedRules, &set).await?),
         false => Err("a proxy has missed the change: try again".to_owned()),
     }
 }

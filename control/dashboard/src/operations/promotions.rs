@@ -28,13 +28,12 @@ use crate::clients::servers::NewRole;
 use crate::control::guard::Consent;
 use crate::control::{Control, histories, losses, strict};
 use crate::error::DashboardError;
-use crate::events::OWN_NAME;
 use crate::operations::migrations::arrivals::{end_arrivals, end_departures};
 use crate::operations::migrations::source_users;
 use crate::operations::sentinels;
 use crate::product::{
-    Cause, Mandate, PARKED, PrimaryState, Product, ProductChange, Refusal, ServerState,
-    abort_promotion, begin_promotion, continue_promotion, undo_promotion,
+    Cause, PARKED, PrimaryState, Product, ProductChange, Refusal, ServerState, abort_promotion,
+    begin_promotion, continue_promotion, undo_promotion,
 };
 
 /// How often open promotions are searched without a change.
@@ -129,7 +128,7 @@ pub(crate) async fn promote(
     replica: &str,
     cause: Cause,
 ) -> Result<Promoted, DashboardError> {
-    control.change(|product| Ok(vec![begin_promotion(product, group, replica, cause)?])).await?;
+    control.change_one(|product| begin_promotion(product, group, replica, cause)).await?;
     let promoting = Promoting::note(control, group);
     let promoted = match begin(control, group, replica, cause).await {
         Ok(promoted) => finish(control, group).await.map(|()| promoted),
@@ -169,25 +168,21 @@ async fn give_back(control: &Control, group: u16) -> Result<(), DashboardError> 
     let old = control.primary(group).unwrap_or_default();
     let accepted = control.histories.of(group).run_id;
     let is_parked = |state: &ServerState| state.run_id == accepted && state.follows(PARKED);
-    if control.servers.last().get(&old).and_then(|last| last.state.as_ref()).is_some_and(is_parked)
-    {
+    if control.servers.last_state(&old).as_ref().is_some_and(is_parked) {
         // After an error, `roles.rs` repeats it.
         let _ = control.servers.set_role(&old, NewRole::Primary, is_parked).await;
     }
-    let undone = |product: &Product| Ok(undo_promotion(product, group).into_iter().collect());
-    control.change(undone).await.map(drop)
+    control.change_if(|product| undo_promotion(product, group)).await.map(drop)
 }
 
 /// The replica that a group promotes.
-fn promoted_replica(product: &Product, group: u16) -> Option<String> {
-    let group = product.group(group)?;
-    let place = usize::try_from(group.promoting.index).ok()?;
-    group.servers.get(place).map(|server| server.addr.clone())
+fn promoted_replica(control: &Control, group: u16) -> String {
+    let place = control.read(|product| usize::try_from(product.group(group)?.promoting.index).ok());
+    place.and_then(|place| control.servers_of(group).into_iter().nth(place)).unwrap_or_default()
 }
 
 async fn abort(control: &Control, group: u16) -> Result<(), DashboardError> {
-    let ended = |product: &Product| Ok(abort_promotion(product, group).into_iter().collect());
-    control.change(ended).await.map(drop)
+    control.change_if(|product| abort_promotion(product, group)).await.map(drop)
 }
 
 fn state_of(control: &Control, group: u16) -> PromotingState {
@@ -209,12 +204,11 @@ async fn finish_promotion(control: &Control, group: u16, promoting: Promoting<'_
     let done = match state_of(control, group) {
         PromotingState::Nothing => Ok(()),
         PromotingState::Preparing => {
-            let replica =
-                control.read(|product| promoted_replica(product, group)).unwrap_or_default();
+            let replica = promoted_replica(control, group);
             let text = format!(
                 "group {group} keeps its primary: the previous dashboard had only begun to promote {replica}"
             );
-            control.note(OWN_NAME, text, None).await;
+            control.report(text).await;
             abort(control, group).await
         }
         PromotingState::Prepared => finish_prepared(control, group).await,
@@ -232,7 +226,7 @@ async fn finish_promotion(control: &Control, group: u16, promoting: Promoting<'_
 
 /// The earlier leader has changed the role of the replica already, or has not waited for it.
 async fn finish_prepared(control: &Control, group: u16) -> Result<(), DashboardError> {
-    let replica = control.read(|product| promoted_replica(product, group)).unwrap_or_default();
+    let replica = promoted_replica(control, group);
     let role = control.servers.role(&replica).await;
     // INVARIANT F-8.
     let is_planned = !control.losses.is_accepted(group);
@@ -290,7 +284,7 @@ async fn has_returned(control: &Control, group: u16, old: &str) -> bool {
     }
     // One that answers PING, but not INFO, is only busy.
     let _ = control.servers.info(old).await;
-    let compared = histories::compare_group(control, group, &Mandate::default());
+    let compared = control.comparison(group);
     compared.is_some_and(|one| match one.primary {
         PrimaryState::Serving => one.lineage.loss == before.loss,
         PrimaryState::Silent | PrimaryState::Unasked => true,
@@ -346,7 +340,7 @@ async fn catch_up(
             _ => sleep(OFFSET_PAUSE).await,
         }
     }
-    if is_alive && control.read(|product| !product.durability().mode.is_off()) {
+    if is_alive && control.is_durable() {
         // What the replica lacks after that time was not written by a client.
         let ended = timeout(LAST_BYTES_TIMEOUT, end_stream(control, group, &old, replica)).await;
         if let Err(error) = ended.unwrap_or_else(|_| Err("timed out".to_owned())) {
@@ -374,8 +368,8 @@ async fn end_stream(control: &Control, group: u16, old: &str, replica: &str) -> 
 
 /// Fails if the promoted replica lacks keys. Now that the offsets are equal, no write explains a difference.
 fn check_keys(control: &Control, group: u16) -> Result<(), Refusal> {
-    let addr = control.read(|product| promoted_replica(product, group)).unwrap_or_default();
-    let compared = histories::compare_group(control, group, &Mandate::default());
+    let addr = promoted_replica(control, group);
+    let compared = control.comparison(group);
     match compared.is_some_and(|one| one.lineage.is_incomplete(&addr)) {
         true => Err(Refusal::new(format!(
             "{addr} has the offset of its primary, but lacks keys or has refused commands: see `status`"
@@ -386,12 +380,10 @@ fn check_keys(control: &Control, group: u16) -> Result<(), Refusal> {
 
 /// Changes the roles, and sends the requests of the group to its new primary.
 async fn complete(control: &Control, group: u16) -> Result<(), DashboardError> {
-    let promoting = control.read(|product| product.group(group).map(|one| one.promoting.clone()));
-    let promoting = promoting.unwrap_or_default();
-    if promoting.state == PromotingState::Prepared {
-        let new = control.read(|product| promoted_replica(product, group)).unwrap_or_default();
+    if state_of(control, group) == PromotingState::Prepared {
+        let new = promoted_replica(control, group);
         make_primary(control, group, &new).await?;
-        control.change(|product| Ok(vec![continue_promotion(product, group)?])).await?;
+        control.change_one(|product| continue_promotion(product, group)).await?;
         info!(control.log, "a replica was promoted"; "group" => group, "primary" => new);
     }
     source_users::admit_new_primary(control, group).await;
@@ -399,8 +391,8 @@ async fn complete(control: &Control, group: u16) -> Result<(), DashboardError> {
     let slots = control.slots_of_group(group);
     let (filled, reported) = tokio::join!(control.fill(&slots), losses::report(control, group));
     filled.and(reported)?;
-    control.change(|product| Ok(vec![continue_promotion(product, group)?])).await?;
+    control.change_one(|product| continue_promotion(product, group)).await?;
     let new = control.primary(group).unwrap_or_default();
-    control.note(OWN_NAME, format!("group {group} has the new primary {new}"), None).await;
+    control.report(format!("group {group} has the new primary {new}")).await;
     Ok(())
 }

@@ -25,7 +25,6 @@ pub(crate) use self::requests::{check_replica, promote, release, request, synchr
 use crate::clients::servers::NewRole;
 use crate::control::{Control, histories, losses};
 use crate::error::DashboardError;
-use crate::events::OWN_NAME;
 use crate::operations::failover::Failover;
 use crate::product::{Cause, Comparison, Product, RoleStep, ServerState};
 
@@ -219,7 +218,7 @@ impl Roles {
     /// Gives a server a role, unless it or its group has changed since the comparison. Returns the text for the event log.
     async fn change(&self, id: u16, addr: &str, role: NewRole<'_>) -> Option<String> {
         let control = &self.control;
-        let seen = control.servers.last().get(addr).and_then(|last| last.state.clone())?;
+        let seen = control.servers.last_state(addr)?;
         let group = || control.read(|product| product.group(id).cloned()).unwrap_or_default();
         let before = group();
         let is_expected = |state: &ServerState| {
@@ -268,8 +267,7 @@ impl Roles {
 fn note(control: &Rc<Control>, id: u16, action: Option<String>) {
     if let Some(action) = action {
         let term = Rc::clone(control);
-        control
-            .spawn(async move { term.note(OWN_NAME, format!("group {id}: {action}"), None).await });
+        control.spawn(async move { term.report(format!("group {id}: {action}")).await });
     }
 }
 
@@ -285,15 +283,10 @@ async fn mark(
         let is_idle =
             product.group(id).is_some_and(|group| group.promoting.state == PromotingState::Nothing);
         let is_same = is_idle && product.primary(id) == primary.as_deref();
-        Ok(product.set_sync_state(addr, state).filter(|_| is_same).into_iter().collect())
+        product.set_sync_state(addr, state).filter(|_| is_same)
     };
-    control.change(marked).await?;
-    let serves_reads = |product: &Product| {
-        product.group(id).is_some_and(|group| {
-            group.servers.iter().any(|one| one.addr == addr && one.replica_group)
-        })
-    };
-    if control.read(serves_reads) {
+    control.change_if(marked).await?;
+    if control.read(|product| product.serves_reads(addr)) {
         // A proxy that does not answer must not delay the repair of the group.
         let term = Rc::clone(control);
         control.spawn(async move {

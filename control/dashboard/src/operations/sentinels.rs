@@ -33,7 +33,7 @@ use crate::clients::servers::Observed;
 use crate::control::Control;
 use crate::control::notes::Configured;
 use crate::error::DashboardError;
-use crate::events::{OWN_NAME, now};
+use crate::events::now;
 use crate::operations::new_servers::known_as;
 use crate::product::{Product, ProductChange, Refusal, switch_primary};
 
@@ -166,14 +166,12 @@ async fn follow(control: &Control, group: u16, named: &str) -> Result<(), Dashbo
         true => named.to_owned(),
         false => known_as(control, named).await.unwrap_or_default(),
     };
-    let planned =
-        |product: &Product| Ok(switch_primary(product, group, &addr).into_iter().collect());
-    if control.change(planned).await?.is_empty() {
+    if !control.change_if(|product| switch_primary(product, group, &addr)).await? {
         return Ok(());
     }
     info!(control.log, "the Sentinels have replaced a primary"; "group" => group, "primary" => &addr);
     let action = format!("the Sentinels have made {addr} the primary of group {group}");
-    control.note(OWN_NAME, action, None).await;
+    control.report(action).await;
     control.fill_group(group).await
 }
 
@@ -271,13 +269,9 @@ async fn configure(control: &Control) -> Result<(), DashboardError> {
     }
     let in_sync = |product: &Product| {
         let known = product.sentinels();
-        let is_current = known.out_of_sync && known.servers == sentinels;
-        Ok(is_current
-            .then(|| ProductChange::Sentinels(Sentinels::clone(&form)))
-            .into_iter()
-            .collect())
+        (known.out_of_sync && known.servers == sentinels).then_some(ProductChange::Sentinels(form))
     };
-    control.change(in_sync).await.map(drop)
+    control.change_if(in_sync).await.map(drop)
 }
 
 /// Adds Sentinels to the product. They are configured in the next round.
@@ -338,12 +332,7 @@ pub(crate) async fn remove(
     };
     control.change(removed).await?;
     // It would count as an unknown Sentinel of these servers.
-    control.read(|product| {
-        product
-            .groups()
-            .flat_map(|group| &group.servers)
-            .for_each(|server| control.servers.expire_settings(&server.addr));
-    });
+    control.all_servers().iter().for_each(|addr| control.servers.expire_settings(addr));
     Ok(())
 }
 

@@ -34,6 +34,12 @@ impl Product {
         self.groups().filter_map(|group| Some((group.id, group.servers.first()?.addr.as_str())))
     }
 
+    /// Whether proxies may read from a server.
+    #[must_use]
+    pub fn serves_reads(&self, addr: &str) -> bool {
+        self.servers().any(|server| server.addr == addr && server.replica_group)
+    }
+
     /// The servers of all groups.
     pub fn servers(&self) -> impl Iterator<Item = &GroupServer> {
         self.groups().flat_map(|group| &group.servers)
@@ -208,7 +214,7 @@ impl Product {
 
 /// The index of the latest request for a synchronization; 0 if there is none.
 pub(super) fn last_sync_index(product: &Product) -> u32 {
-    let servers = product.groups().flat_map(|group| &group.servers);
+    let servers = product.servers();
     servers.map(|server| server.action.index).max().unwrap_or(0)
 }
 

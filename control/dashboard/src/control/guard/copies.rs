@@ -13,10 +13,7 @@ use crate::product::key_count;
 
 /// The risk of removing a server from its group.
 pub(crate) async fn risk_of_server(control: &Control, group: u16, addr: &str) -> Option<String> {
-    let members: Vec<String> = control.read(|product| {
-        let servers = product.group(group).into_iter().flat_map(|one| &one.servers);
-        servers.map(|server| server.addr.clone()).collect()
-    });
+    let members = control.servers_of(group);
     let primary = members.first()?;
     if primary == addr {
         return risk_of_group(control, group).await;

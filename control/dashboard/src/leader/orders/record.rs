@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin_api::product::EventReport;
 use coordinator::codis3::{ActionState, Group, Slot, SyncState};
 use slog::info;
 
@@ -72,11 +73,18 @@ impl Record {
             Err(error) => (error.to_string(), !matches!(error, DashboardError::Unconfirmed(_))),
         };
         info!(control.log, "request"; "action" => &text, "user" => user, "result" => &result);
-        match done {
-            _ if !is_event => {}
-            Ok(_) if self.order.is_queued() => control.note_queued(user, text).await,
-            Ok(_) => control.note(user, text, None).await,
-            Err(_) => control.note(user, text, Some(result)).await,
+        if is_event {
+            let is_queued = done.is_ok() && self.order.is_queued();
+            let error = done.is_err().then_some(result);
+            control
+                .note(EventReport {
+                    time: 0,
+                    user: user.to_owned(),
+                    action: text,
+                    error,
+                    is_queued,
+                })
+                .await;
         }
     }
 
@@ -159,7 +167,7 @@ fn has_effect(order: &Order, product: &Product, migrations: &Migrations) -> bool
             })
         }
         Order::CancelSynchronization { addr } => {
-            let mut servers = product.groups().flat_map(|group| &group.servers);
+            let mut servers = product.servers();
             servers.any(|one| one.addr == *addr && one.action.state != SyncState::Nothing)
         }
         _ => true,

@@ -1,6 +1,5 @@
 //! Executes the orders that concern slots and migrations.
 
-use crate::clients::store::Document;
 use crate::control::guard::{self, Consent};
 use crate::control::{Control, all_slots, slots_of};
 use crate::error::DashboardError;
@@ -45,11 +44,11 @@ pub(super) async fn execute(
         }
         Order::PauseMigrations { is_paused } => {
             migrations.set_paused(is_paused);
-            control.store_document(Document::Migrations, migrations.encode()).await?;
+            migrations.store().await?;
         }
         Order::LimitMigrations { keys_per_second, bytes_per_second } => {
             migrations.set_rates(keys_per_second, bytes_per_second);
-            control.store_document(Document::Migrations, migrations.encode()).await?;
+            migrations.store().await?;
         }
         Order::Assign { slots } => assign(control, migrations, &slots, consent).await?,
         Order::Rebalance { is_confirmed, by, allow } => {

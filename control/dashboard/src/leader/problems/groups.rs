@@ -6,11 +6,11 @@ mod replicas;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use admin_api::product::SilentPrimaryReport;
 use coordinator::codis3::{Group, PromotingState};
 
 use crate::clients::proxies::Unanswered;
 use crate::clients::servers::{LastAnswer, WriteRefusal};
-use crate::operations::failover::SilentPrimary;
 use crate::operations::roles::Roles;
 use crate::order::Order;
 use crate::problem::{Problem, Remedy};
@@ -35,7 +35,7 @@ pub(super) struct GroupFacts<'a> {
     /// A copy has left keys in it.
     pub(super) has_leftovers: bool,
     pub(super) demands: Demands,
-    pub(super) silent: Option<&'a SilentPrimary>,
+    pub(super) silent: Option<&'a SilentPrimaryReport>,
     /// Why its primary executes no writes.
     pub(super) write_refusal: Option<WriteRefusal>,
     /// A proxy whose requests to its primary fail, and the cause.
@@ -123,7 +123,8 @@ impl GroupFacts<'_> {
     fn primary(&self) -> Option<Problem> {
         let addr = self.addr();
         let why = self.hindrance.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
-        if let Some(SilentPrimary { silent, observers, .. }) = self.silent.filter(|one| one.is_dead)
+        if let Some(SilentPrimaryReport { silent, observers, .. }) =
+            self.silent.filter(|one| one.is_dead)
         {
             let advice = self
                 .compared

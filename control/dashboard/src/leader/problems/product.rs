@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use admin_api::product::{EventReport, SilentPrimaryReport};
 use coordinator::codis3::Group;
 
 use super::groups::GroupFacts;
@@ -9,8 +10,8 @@ use crate::clients::observer::Observations;
 use crate::clients::proxies::Unanswered;
 use crate::clients::servers::LastAnswer;
 use crate::control::Control;
-use crate::events::{ProductEvent, now};
-use crate::operations::failover::{Failover, SilentPrimary};
+use crate::events::now;
+use crate::operations::failover::Failover;
 use crate::operations::roles::Roles;
 use crate::order::{Allowed, Order, RESTORE_TEXT};
 use crate::problem::{Problem, Remedy};
@@ -23,7 +24,7 @@ pub(crate) fn of_groups(
     roles: &Roles,
     failover: &Failover,
     all: &BTreeMap<u16, Comparison>,
-    silent: &[SilentPrimary],
+    silent: &[SilentPrimaryReport],
     observed: &Observations,
 ) -> Vec<Problem> {
     let (last, maintained) = (control.servers.last(), control.maintained.borrow());
@@ -106,8 +107,8 @@ fn proxy_refusal<'a>(
 pub(crate) fn of_slots(control: &Control, product: &Product) -> Option<Problem> {
     let offline = product.slots().iter().filter(|slot| slot.group_id == 0).count();
     let is_restore =
-        |event: &ProductEvent| event.error.is_none() && event.action.starts_with(RESTORE_TEXT);
-    if offline > 0 && control.events().iter().any(is_restore) {
+        |event: &EventReport| event.error.is_none() && event.action.starts_with(RESTORE_TEXT);
+    if offline > 0 && control.events.all().iter().any(is_restore) {
         // The backup may lack the server with their keys, so nothing could warn of a rebalance.
         let text = format!(
             "{offline} slots are offline: assign them to a group. If another server has their keys, create a group for it first; if they have none, rebalance"

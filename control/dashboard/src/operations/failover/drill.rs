@@ -9,7 +9,7 @@ use crate::control::{Control, codis_proxies, histories};
 use crate::error::DashboardError;
 use crate::order::OrderResult;
 use crate::problem::Problem;
-use crate::product::{Candidate, Comparison, Mandate, PrimaryState, Refusal};
+use crate::product::{Candidate, Comparison, PrimaryState, Refusal};
 
 /// The time from the last check until the new primary serves requests: that for a primary that hangs.
 const SWITCH_TIME: Duration = Duration::from_secs(4);
@@ -51,7 +51,7 @@ impl Failover {
         // Roles and settings may just have changed.
         known.servers.iter().for_each(|server| control.servers.forget_settings(&server.addr));
         let _ = timeout(STATE_TIMEOUT, histories::refresh(control, group)).await;
-        let compared = histories::compare_group(control, group, &Mandate::default());
+        let compared = control.comparison(group);
         let compared =
             compared.ok_or_else(|| Refusal::new(format!("group {group} has no server")))?;
         let problems = problems();
@@ -91,7 +91,7 @@ impl Failover {
 
 /// What the candidate lacks.
 fn loss(control: &Control, compared: &Comparison, candidate: &Candidate) -> String {
-    if !control.read(|product| product.durability().mode.is_off()) {
+    if control.is_durable() {
         return "none that was acknowledged, because it is in sync".to_owned();
     }
     let (lineage, recents) = (&compared.lineage, control.servers.recents());

@@ -141,12 +141,7 @@ impl Backups {
             match result {
                 Some(KeysResult::Saved(time)) => {
                     let time = self.last_backup.get().max(Some(time.min(now_ms())));
-                    control
-                        .store_document(
-                            Document::Backup,
-                            serde_json::to_vec(&time).unwrap_or_default(),
-                        )
-                        .await?;
+                    control.store_document(Document::Backup, &time).await?;
                     self.last_backup.set(time);
                 }
                 Some(KeysResult::Loaded(_)) => {

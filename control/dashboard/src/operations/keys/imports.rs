@@ -242,9 +242,7 @@ impl Imports {
     }
 
     async fn store(&self, record: ImportRecord) -> Result<(), DashboardError> {
-        self.control
-            .store_document(Document::Import, serde_json::to_vec(&record).unwrap_or_default())
-            .await?;
+        self.control.store_document(Document::Import, &record).await?;
         self.record.replace(record);
         Ok(())
     }
@@ -472,13 +470,8 @@ async fn check_empty(targets: &mut ImportTargets) -> Result<(), DashboardError> 
 }
 
 async fn set_access(control: &Control, access: ClientAccess) -> Result<(), DashboardError> {
-    control
-        .change(|product| {
-            Ok(Vec::from_iter(
-                (product.access() != access).then_some(ProductChange::Access(access)),
-            ))
-        })
-        .await?;
+    let change = ProductChange::Access(access);
+    control.change_if(|product| (product.access() != access).then_some(change)).await?;
     control.send_settings().await
 }
 

@@ -24,7 +24,6 @@ use crate::clients::store::Document;
 use crate::control::Control;
 use crate::control::guard::Consent;
 use crate::error::DashboardError;
-use crate::events::OWN_NAME;
 use crate::product::{ProductChange, Refusal};
 
 const DEPARTED_MAX: usize = 64;
@@ -74,7 +73,7 @@ async fn add_returned(control: &Control, members: &Members) {
     for (proxy, _) in control.answering(departed, PERIOD).await.iter().filter(|it| !it.1.closed) {
         let addr = &proxy.admin_addr;
         match add_proxy(control, members, addr, false, Consent::Missing).await {
-            Ok(()) => control.note(OWN_NAME, format!("add the proxy {addr} again"), None).await,
+            Ok(()) => control.report(format!("add the proxy {addr} again")).await,
             Err(error) => {
                 debug!(control.log, "cannot add a proxy again"; "proxy" => addr, "error" => %error);
             }
@@ -135,7 +134,7 @@ pub(super) async fn remove(
         .await?;
     }
     let removal = |_: &Proxy| ProductChange::RemoveProxy(token.clone());
-    control.change(|product| Ok(product.proxy(token).map(removal).into_iter().collect())).await?;
+    control.change_if(|product| product.proxy(token).map(removal)).await?;
     info!(control.log, "a proxy has signed off"; "proxy" => &proxy.admin_addr);
     control.leases.forget(token).await.map_err(DashboardError::Store)
 }
@@ -161,8 +160,7 @@ async fn update(
     let mut departed = members.departed.proxies.borrow().clone();
     change(&mut departed);
     if departed != *members.departed.proxies.borrow() {
-        let stored = serde_json::to_vec(&departed).unwrap_or_default();
-        control.store_document(Document::Departed, stored).await?;
+        control.store_document(Document::Departed, &departed).await?;
         members.departed.proxies.replace(departed);
     }
     Ok(())

@@ -23,7 +23,6 @@ use super::{Members, bring_online, departures, tables};
 use crate::control::guard::{self, Consent};
 use crate::control::{Control, ProxyTable, all_slots, codis_proxies, generation_of};
 use crate::error::DashboardError;
-use crate::events::OWN_NAME;
 use crate::operations::{new_servers, placement};
 use crate::order::Order;
 use crate::problem::{Problem, Remedy};
@@ -124,7 +123,7 @@ pub(super) async fn add_proxy(
     bring_online(control, members, &proxy).await.map_err(DashboardError::Unfinished)?;
     if let Some((groups, _)) = brought {
         let action = format!("take over the slots of the proxy {addr}, groups: {}", groups.len());
-        control.note(OWN_NAME, action, None).await;
+        control.report(action).await;
         control.fill(&all_slots()).await?;
     }
     Ok(())

@@ -52,10 +52,7 @@ pub(super) async fn groups_of(
     is_own: bool,
 ) -> Result<BTreeMap<u16, Vec<String>>, Refusal> {
     let search = async |(id, primary): (u16, String)| {
-        let mut known: Vec<String> = control.read(|product| {
-            let stored = product.group(id).into_iter().flat_map(|group| &group.servers);
-            stored.map(|server| server.addr.clone()).collect()
-        });
+        let mut known = control.servers_of(id);
         let slot = table.iter().find(|it| it.backend_addr == primary && it.migrate_from.is_empty());
         known.extend(slot.into_iter().flat_map(|slot| slot.replica_groups.concat()));
         let kept = groups.iter().map(|group| &group.servers).find(|addrs| addrs.contains(&primary));

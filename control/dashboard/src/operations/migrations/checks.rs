@@ -8,7 +8,6 @@ use super::requests::ask_readiness;
 use super::source_users;
 use crate::control::{Control, codis_proxies};
 use crate::error::DashboardError;
-use crate::events::OWN_NAME;
 use crate::product::{Batch, BatchMethod, key_count};
 
 /// Checks the servers of a pending batch, and chooses how its keys move.
@@ -60,8 +59,8 @@ pub(super) async fn check_fallback(
         )));
     }
     let text = format!("move the keys of group {} one by one, because {refusal}", batch.source);
-    if control.events().iter().all(|event| event.action != text) {
-        control.note(OWN_NAME, text, None).await;
+    if control.events.all().iter().all(|event| event.action != text) {
+        control.report(text).await;
     }
     Ok(())
 }

@@ -209,7 +209,8 @@ impl Migrations {
             let valid = parts.iter().filter(|_| is_valid(&self.control, parts));
             Ok(valid.flat_map(|part| step(product, &part.batch)).collect())
         };
-        let marks = [(Document::Migrations, Some(self.encode()))];
+        let marks =
+            [(Document::Migrations, Some(serde_json::to_vec(&self.stored()).unwrap_or_default()))];
         Ok(!self.control.change_with(&marks, plan).await?.is_empty())
     }
 

@@ -19,10 +19,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::{Migrations, requests};
-use crate::clients::store::Document;
 use crate::control::guard::{self, Consent, copies};
 use crate::error::DashboardError;
-use crate::events::OWN_NAME;
 use crate::order::Allowed;
 use crate::product::{Product, ProductChange, Refusal, is_promoting, slots_text};
 
@@ -77,7 +75,7 @@ impl Migrations {
         control.read(planned)?;
         let drain = Drain { allow, is_confirmed: consent == Consent::Given, obstacle: None };
         self.drains.borrow_mut().insert(group, drain);
-        control.store_document(Document::Migrations, self.encode()).await?;
+        self.store().await?;
         self.request_remaining(group).await
     }
 
@@ -103,13 +101,13 @@ impl Migrations {
     /// Forgets that a group is being drained.
     pub(crate) async fn end_drain(&self, group: u16) -> Result<(), DashboardError> {
         self.drains.borrow_mut().remove(&group);
-        self.control.store_document(Document::Migrations, self.encode()).await
+        self.store().await
     }
 
     /// Forgets all drains, because the product was replaced: their numbers may now be those of other groups.
     pub(crate) async fn forget_drains(&self) {
         if !self.drains.take().is_empty() {
-            self.control.save_document(Document::Migrations, self.encode()).await;
+            self.save().await;
         }
     }
 
@@ -148,18 +146,16 @@ impl Migrations {
         if !is_confirmed {
             guard::check(Consent::Missing, copies::risk_of_group(control, group).await)?;
         }
-        let removed = control.change(|product| {
-            let id = GroupId::new(group).filter(|_| self.is_drained(product, group));
-            Ok(id.map(ProductChange::RemoveGroup).into_iter().collect())
-        });
-        if removed.await?.is_empty() {
+        let id =
+            |product: &Product| GroupId::new(group).filter(|_| self.is_drained(product, group));
+        if !control.change_if(|product| id(product).map(ProductChange::RemoveGroup)).await? {
             return Ok(());
         }
         self.end_drain(group).await?;
         let addrs: Vec<&str> = members.servers.iter().map(|server| server.addr.as_str()).collect();
         let text =
             format!("remove the drained group {group} with its servers {}", addrs.join(", "));
-        control.note(OWN_NAME, text.trim_end().to_owned(), None).await;
+        control.report(text.trim_end().to_owned()).await;
         Ok(())
     }
 

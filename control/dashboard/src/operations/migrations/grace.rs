@@ -10,14 +10,13 @@ use config::FailoverMode;
 use net::ClientError;
 use net::Connector;
 use net::client::within;
-use routing::{BackendAddr, SlotId};
+use routing::BackendAddr;
 use slog::debug;
 use tokio::time::sleep;
 use transfer::{KeyTransfer, TransferObserver};
 
 use super::Migrations;
 use super::running::Running;
-use crate::clients::store::Document;
 use crate::control::graces::{Graces, LINGER};
 
 /// How often a batch renews its graces, and the time limit for a connection.
@@ -27,14 +26,6 @@ const RENEWAL_PERIOD: Duration = Duration::from_millis(250);
 pub(super) struct Checked(pub(super) Rc<Graces>);
 
 impl TransferObserver for Checked {
-    fn must_stop(&self) -> bool {
-        false
-    }
-
-    fn moved(&self, _: u64, _: u64) {}
-
-    fn found_big_key(&self, _: SlotId, _: u32, _: &str, _: u64, _: bool) {}
-
     fn measures(&self, source: &BackendAddr, bytes: u64, is_over: bool) {
         self.0.for_measurement(source, bytes, is_over);
     }
@@ -55,14 +46,14 @@ impl Migrations {
         }
         if blocking.largest() > self.largest_key(running) {
             self.largest_keys.borrow_mut().insert(running.groups(), blocking.largest());
-            control.save_document(Document::Migrations, self.encode()).await;
+            self.save().await;
         }
     }
 
     /// Forgets the largest key of a batch that has ended.
     pub(super) async fn forget_blocking_keys(&self, running: &Running) {
         if self.largest_keys.borrow_mut().remove(&running.groups()).is_some() {
-            self.control.save_document(Document::Migrations, self.encode()).await;
+            self.save().await;
         }
     }
 

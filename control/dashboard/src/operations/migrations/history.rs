@@ -1,7 +1,6 @@
 //! Adds finished migrations to the event log: one event for all batches between two groups.
 
 use super::Migrations;
-use crate::events::OWN_NAME;
 use crate::product::{Batch, Product, route_text, slots_text};
 
 impl Migrations {
@@ -23,7 +22,7 @@ impl Migrations {
         });
         for ((source, target), slots) in ended {
             let (slots, route) = (slots_text(&Vec::from_iter(slots)), route_text(source, target));
-            self.control.note(OWN_NAME, format!("migrate slots {slots} {route}"), None).await;
+            self.control.report(format!("migrate slots {slots} {route}")).await;
         }
     }
 }

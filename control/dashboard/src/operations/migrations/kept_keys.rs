@@ -9,7 +9,6 @@ use coordinator::codis3::{ActionState, Slot};
 use serde::{Deserialize, Serialize};
 
 use super::Migrations;
-use crate::clients::store::Document;
 use crate::control::guard::{self, Consent};
 use crate::error::DashboardError;
 use crate::problem::Problem;
@@ -69,7 +68,7 @@ impl Migrations {
             });
         });
         if self.kept_keys.replace(all.clone()) != all {
-            self.control.save_document(Document::Migrations, self.encode()).await;
+            self.save().await;
         }
     }
 
@@ -98,7 +97,7 @@ impl Migrations {
             control.read(|product| self.trust_owners(product, kept));
             control.change(|product| kept.as_leftovers(product)).await?;
             self.kept_keys.borrow_mut().retain(|other| other != kept);
-            control.store_document(Document::Migrations, self.encode()).await?;
+            self.store().await?;
         }
         Ok(!found.is_empty())
     }

@@ -6,7 +6,6 @@ use std::rc::Rc;
 
 use admin_api::moves::MoveOptions;
 use coordinator::codis3::ActionState;
-use routing::SlotId;
 use slog::warn;
 use tokio::time::sleep;
 use transfer::{AwaitedReplicas, KeyTransfer, Leftovers, Side, SwitchMark, TransferObserver};
@@ -14,10 +13,8 @@ use transfer::{AwaitedReplicas, KeyTransfer, Leftovers, Side, SwitchMark, Transf
 use super::kept_keys::KeptKeys;
 
 use super::{Migrations, RETRY_DELAY, of_server, slot_set};
-use crate::clients::store::Document;
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::events::OWN_NAME;
 use crate::product::copies::{cleaned, groups_with_leftovers, leftovers_in};
 use crate::product::{Batch, slots_text};
 
@@ -28,14 +25,6 @@ struct Cleaned {
 }
 
 impl TransferObserver for Cleaned {
-    fn must_stop(&self) -> bool {
-        false
-    }
-
-    fn moved(&self, _: u64, _: u64) {}
-
-    fn found_big_key(&self, _: SlotId, _: u32, _: &str, _: u64, _: bool) {}
-
     fn replicas(&self, side: Side) -> AwaitedReplicas<'_> {
         self.control.awaited_replicas(self.group, side)
     }
@@ -69,15 +58,13 @@ impl Migrations {
     ) -> Result<(), DashboardError> {
         let mut run_ids = transfer.run_ids().await.map_err(of_server)?;
         let is_primary = |addr: &str| {
-            self.control.read(|product| {
-                product.groups().any(|group| product.primary(group.id) == Some(addr))
-            })
+            self.control.read(|product| product.primaries().any(|(_, one)| one == addr))
         };
         for (addr, id) in self.run_ids.borrow().iter().filter(|(addr, _)| is_primary(addr)) {
             run_ids.entry(addr.clone()).or_insert_with(|| id.clone());
         }
         if self.run_ids.replace(run_ids.clone()) != run_ids {
-            self.control.save_document(Document::Migrations, self.encode()).await;
+            self.save().await;
         }
         Ok(())
     }
@@ -105,12 +92,12 @@ impl Migrations {
             "keep the keys of slots {} in group {group} as stray keys: {reason}",
             slots_text(slots)
         );
-        self.control.note(OWN_NAME, text, None).await;
+        self.control.report(text).await;
         // An unfinished copy stops its migration, which is a problem already.
         if has_switched {
             self.kept_keys.borrow_mut().retain(|old| (old.group, &old.slots) != (*group, slots));
             self.kept_keys.borrow_mut().push(kept);
-            self.control.store_document(Document::Migrations, self.encode()).await?;
+            self.store().await?;
         }
         Ok(())
     }
@@ -189,7 +176,7 @@ impl Migrations {
             .change(|product| primaries.check_settled().map(|()| cleaned(product, group, slots)))
             .await?;
         if self.switches.borrow_mut().remove(&(group, owner)).is_some() {
-            control.save_document(Document::Migrations, self.encode()).await;
+            self.save().await;
         }
         Ok(())
     }

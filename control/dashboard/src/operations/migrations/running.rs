@@ -15,7 +15,6 @@ use transfer::{AwaitedReplicas, Obstacle, Side, TransferLimits, TransferNotes, T
 
 use crate::control::Control;
 use crate::control::guard::Consent;
-use crate::events::OWN_NAME;
 use crate::product::{Batch, is_promoting};
 
 /// A key of this size blocks its source for about 100 ms. The event log names so many of each batch.
@@ -164,7 +163,7 @@ impl Running {
         let (keys, group) = (self.evicted.take(), self.progress.borrow().target);
         if keys > 0 {
             let text = format!("group {group} has evicted {keys} keys while slots migrated to it");
-            self.control.note(OWN_NAME, text, None).await;
+            self.control.report(text).await;
         }
     }
 

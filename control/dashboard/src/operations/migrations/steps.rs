@@ -151,10 +151,7 @@ impl Migrations {
     /// Checks that the primaries of groups answer. Otherwise, proxies wait for them during an update of the slots, and no
     /// other update is possible, such as that for a failover.
     pub(super) async fn check_servers(&self, groups: &[u16]) -> Result<(), DashboardError> {
-        let addrs: Vec<String> = self.control.read(|product| {
-            let primaries = groups.iter().filter_map(|group| product.primary(*group));
-            primaries.map(str::to_owned).collect()
-        });
+        let addrs = Vec::from_iter(groups.iter().filter_map(|group| self.control.primary(*group)));
         let silent = self.control.servers.silent(&addrs, CHECK_TIMEOUT).await;
         match silent.into_iter().next() {
             Some((addr, error)) => Err(of_server(format!("{addr}: {error}"))),

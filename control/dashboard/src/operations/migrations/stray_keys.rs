@@ -12,7 +12,6 @@ use super::running::Running;
 use super::{Migrations, of_server};
 use crate::control::guard::{self, COUNT_TIME, Consent};
 use crate::error::DashboardError;
-use crate::events::OWN_NAME;
 use crate::product::{Batch, Refusal, slots_text};
 
 impl Migrations {
@@ -77,7 +76,7 @@ impl Migrations {
         let (slots, target) =
             (slots_text(&running.progress.borrow().slots), &transfer.request().target);
         let text = format!("delete the stray keys of slots {slots} on {target}: {keys}");
-        self.control.note(OWN_NAME, text, deleted.as_ref().err().map(ToString::to_string)).await;
+        self.control.report_result(text, deleted.as_ref().err().map(ToString::to_string)).await;
         deleted
     }
 }

@@ -12,7 +12,6 @@ use super::{of_server, slot_set};
 use crate::control::Control;
 use crate::control::primaries::CheckedPrimaries;
 use crate::error::DashboardError;
-use crate::events::OWN_NAME;
 use crate::product::Batch;
 
 /// Whether the keys of a cancelled batch can return. Otherwise, withdraws the cancellation.
@@ -75,5 +74,5 @@ pub(super) async fn turn(
 async fn note(control: &Control, batch: &Batch, group: u16, reason: String) {
     let slots = slot_set(&batch.slots);
     let text = format!("slots {slots} cannot roll back and are finished in group {group}");
-    control.note(OWN_NAME, text, Some(reason)).await;
+    control.report_result(text, Some(reason)).await;
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::control::{Control, histories};
-use crate::product::{Cause, Comparison, Heir, Mandate, PrimaryState, Refusal, ServerState};
+use crate::control::Control;
+use crate::product::{Cause, Comparison, Heir, PrimaryState, Refusal, ServerState};
 
 /// If no dashboard has seen the primary lately, it is superseded by a replica that was connected so long ago.
 const UNSEEN_MAX: Duration = Duration::from_secs(80);
@@ -15,7 +15,7 @@ pub(super) fn heir(
     (addr, state): (&str, &ServerState),
     cause: Cause,
 ) -> Result<Heir, Refusal> {
-    let compared = histories::compare_group(control, group, &Mandate::default());
+    let compared = control.comparison(group);
     let compared = compared.ok_or_else(|| Refusal::new(format!("group {group} has no server")))?;
     let has_history = compared.extents.contains_key(addr);
     let heir = Heir {

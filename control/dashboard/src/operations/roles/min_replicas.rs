@@ -25,10 +25,8 @@ pub(crate) async fn run(control: Rc<Control>) {
     }
     let max_lag = control.settings.failover.after;
     loop {
-        let primaries: Vec<String> = control.read(|product| {
-            let primaries = product.groups().filter_map(|group| group.servers.first());
-            primaries.map(|server| server.addr.clone()).collect()
-        });
+        let primaries = control
+            .read(|product| Vec::from_iter(product.primaries().map(|(_, addr)| addr.to_owned())));
         for addr in primaries {
             let info = control
                 .servers

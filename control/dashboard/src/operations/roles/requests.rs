@@ -12,8 +12,8 @@ use crate::error::DashboardError;
 use crate::operations::promotions::{self, Promoted};
 use crate::order::OrderResult;
 use crate::product::{
-    Cause, Comparison, Mandate, PrimaryState, Product, Refusal, ReplicaState, ServerState,
-    Standing, begin_promotion, is_clearly_more, slot_set, slots_at_risk,
+    Cause, Comparison, PrimaryState, Product, Refusal, ReplicaState, ServerState, Standing,
+    begin_promotion, is_clearly_more, slot_set, slots_at_risk,
 };
 
 /// How long a planned promotion waits for the other servers to follow. A wrong role that remains is a problem in `status`.
@@ -28,18 +28,14 @@ struct Look {
 
 impl Look {
     async fn at(control: &Control, id: u16) -> Result<Self, DashboardError> {
-        let group = control.read(|product| product.existing_group(id).cloned())?;
-
+        control.read(|product| product.existing_group(id).map(drop))?;
+        let servers = control.servers_of(id);
         // The last timeout of a server may be older than its return.
-        control
-            .servers
-            .refresh(group.servers.iter().map(|server| server.addr.clone()).collect())
-            .await;
-        let compared = histories::compare_group(control, id, &Mandate::default());
-        let (compared, first) = compared
-            .zip(group.servers.first())
-            .ok_or_else(|| Refusal::new(format!("group {id} has no server")))?;
-        Ok(Self { id, primary: first.addr.clone(), compared })
+        control.servers.refresh(servers.clone()).await;
+        let found = control.comparison(id).zip(servers.into_iter().next());
+        let (compared, primary) =
+            found.ok_or_else(|| Refusal::new(format!("group {id} has no server")))?;
+        Ok(Self { id, primary, compared })
     }
 
     fn verdict(&self, addr: &str) -> Option<&ReplicaState> {
@@ -47,18 +43,16 @@ impl Look {
     }
 }
 
-fn state_of(control: &Control, addr: &str) -> Option<ServerState> {
-    control.servers.last().get(addr)?.state.clone()
-}
-
 fn keys_of(control: &Control, addr: &str) -> u64 {
-    state_of(control, addr).map_or(0, |state| state.keys)
+    control.servers.last_state(addr).map_or(0, |state| state.keys)
 }
 
 /// Whether a server cannot load the snapshots of another one.
 fn is_older(control: &Control, addr: &str, other: &str) -> bool {
-    state_of(control, addr)
-        .zip(state_of(control, other))
+    control
+        .servers
+        .last_state(addr)
+        .zip(control.servers.last_state(other))
         .is_some_and(|(own, other)| !own.format.reads(other.format))
 }
 
@@ -195,7 +189,7 @@ async fn keep_primary(
             .replicas
             .iter()
             .map(|(other, _)| other)
-            .filter(|other| state_of(control, other).is_some())
+            .filter(|other| control.servers.last_state(other).is_some())
             .collect();
         let copies = others.iter().map(|other| match keys_of(control, other) {
             0 => format!("{other} would get these"),
@@ -298,7 +292,7 @@ async fn await_followers(control: &Control, group: u16) {
     };
     loop {
         histories::refresh(control, group).await;
-        let compared = histories::compare_group(control, group, &Mandate::default());
+        let compared = control.comparison(group);
         if !control.may_act() || !compared.is_some_and(has_wrong_role) {
             return;
         }
@@ -337,7 +331,9 @@ fn risks(control: &Control, look: &Look, addr: &str, state: &ServerState) -> Vec
         )),
         _ => shortfall(control, look, addr, keys),
     };
-    let old_keys = state_of(control, primary)
+    let old_keys = control
+        .servers
+        .last_state(primary)
         .filter(|old| !old.is_loading || compared.primary == PrimaryState::Serving)
         .map_or(0, |old| old.keys);
     let has_more = extent.is_none_or(|own| {
@@ -346,7 +342,7 @@ fn risks(control: &Control, look: &Look, addr: &str, state: &ServerState) -> Vec
             .get(primary)
             .is_none_or(|old| old.offset > own.offset || old.has_own_writes)
     });
-    let is_primary = state_of(control, primary).is_some_and(|old| old.link.is_none());
+    let is_primary = control.servers.last_state(primary).is_some_and(|old| old.link.is_none());
     let hidden = (old_keys > 0 && !is_followed && (is_primary || (has_more && compared.primary != PrimaryState::Lost)))
         .then(|| format!("the primary {primary} answers and has {old_keys} keys: the writes that {addr} lacks would be lost"));
     let slots = control.read(|product| slots_at_risk(product, *id));

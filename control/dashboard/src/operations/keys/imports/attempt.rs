@@ -10,7 +10,6 @@ use std::time::Duration;
 use admin_api::keys::{ImportCheck, ImportFeed, ImportPhase, KeyComparison};
 use admin_api::moves::CopyReport;
 use net::Backoff;
-use routing::SlotId;
 use routing::durability::ClientAccess;
 use slog::{info, warn};
 use tokio::time::{Instant, timeout};
@@ -21,7 +20,6 @@ use transfer::{
 
 use super::{ImportRecord, Imports, KeyOwner, Task, close, set_access};
 use crate::error::DashboardError;
-use crate::events::OWN_NAME;
 use crate::operations::keys::CheckedLayout;
 
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
@@ -55,18 +53,12 @@ struct Progress {
 }
 
 impl TransferObserver for Progress {
-    fn must_stop(&self) -> bool {
-        false
-    }
-
     fn moved(&self, keys: u64, _: u64) {
         if let Some(imports) = &self.attempt {
             let before = imports.report.borrow().keys;
             imports.count(before + keys);
         }
     }
-
-    fn found_big_key(&self, _: SlotId, _: u32, _: &str, _: u64, _: bool) {}
 
     fn replicas(&self, side: Side) -> AwaitedReplicas<'_> {
         let Some(imports) = &self.attempt else { return AwaitedReplicas::default() };
@@ -380,8 +372,7 @@ impl Attempt<'_> {
         let opened = imports.open(checked, true).await;
         if control.read(|product| product.access().is_open()) {
             control
-                .note(
-                    OWN_NAME,
+                .report_result(
                     "open the product after the import".to_owned(),
                     opened.as_ref().err().map(ToString::to_string),
                 )
