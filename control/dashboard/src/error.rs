@@ -2,6 +2,7 @@
 
 use coordinator::CoordinatorError;
 use thiserror::Error;
+use transfer::TransferError;
 
 use crate::product::Refusal;
 
@@ -48,5 +49,11 @@ impl From<DashboardError> for String {
 impl From<Refusal> for String {
     fn from(refusal: Refusal) -> Self {
         refusal.to_string()
+    }
+}
+
+impl From<TransferError> for DashboardError {
+    fn from(error: TransferError) -> Self {
+        Self::Server(error.to_string())
     }
 }

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use coordinator::codis3::Proxy;
+use coordinator::codis3::{Proxy, Slot};
 use routing::BackendAddr;
 use routing::placement::Placement;
 use transfer::TransferContext;
@@ -45,11 +45,8 @@ impl Control {
 
     /// The slots whose requests go to a group.
     pub(crate) fn slots_of_group(&self, group: u16) -> Vec<u16> {
-        self.read(|product| {
-            let slots = product.slots().iter();
-            let own = slots.filter(|slot| slot.group_id == group || slot.action.target_id == group);
-            own.map(|slot| slot.id).collect()
-        })
+        let is_own = |slot: &Slot| slot.group_id == group || slot.action.target_id == group;
+        self.read(|product| product.slots_where(is_own))
     }
 
     /// What a search of servers needs.

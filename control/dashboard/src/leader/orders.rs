@@ -70,10 +70,10 @@ async fn execute(
         | Order::RemoveProxy { .. }
         | Order::SignOffProxy { .. }
         | Order::Backup => {
-            return members::execute(control, members, order, consent).await;
+            return members::execute(members, order, consent).await;
         }
         Order::Restore { .. } | Order::Recover { .. } => {
-            let result = members::execute(control, members, order, consent).await?;
+            let result = members::execute(members, order, consent).await?;
             migrations.forget_drains().await;
             return Ok(result);
         }
@@ -129,7 +129,7 @@ async fn execute_on_groups(
         }
         Order::Resend { group: Some(group) } => groups::resend_group(control, group).await?,
         Order::Resend { group: None } => groups::resend_all(control).await?,
-        order => return slots::execute(control, migrations, order, consent).await,
+        order => return slots::execute(migrations, order, consent).await,
     }
     Ok(OrderResult::Done)
 }

@@ -86,6 +86,8 @@ impl Polling {
 
         let observed = Observed { answer: answer.clone(), at: now(), seen };
         self.observer.note_proxy(&proxy.token, observed);
-        self.members.attend(&self.control, proxy, answer.as_ref(), must_compare).await;
+        if let Ok(stats) = &answer {
+            self.members.attend(proxy, stats, must_compare).await;
+        }
     }
 }

@@ -25,7 +25,7 @@ use crate::operations::failover::Failover;
 use crate::operations::keys::backups::Backups;
 use crate::operations::keys::imports::Imports;
 use crate::operations::members::panels::follow_dashboards;
-use crate::operations::members::{self, expectations};
+use crate::operations::members::{self, Members, expectations};
 use crate::operations::migrations::Migrations;
 use crate::operations::roles::{Roles, min_replicas};
 use crate::operations::{Operations, in_sync, maintenance, placement, promotions, sentinels};
@@ -84,8 +84,7 @@ impl Leader {
 
         let control = Rc::new(control);
         histories::load(&control).await?;
-        let members = Rc::default();
-        members::begin(&control, &members).await?;
+        let members = Members::begin(Rc::clone(&control)).await?;
         let shared = || Rc::clone(&control);
         let observer = Rc::<Observer>::default();
         let failover =
@@ -174,9 +173,8 @@ impl Leader {
         let mut problems = self.observer.read(|last| {
             problems::of_groups(control, &self.roles, &self.failover, all, silent, last)
         });
-        problems.extend(
-            self.observer.read(|last| members::problems(control, &self.operations.members, last)),
-        );
+        problems
+            .extend(self.observer.read(|last| members::problems(&self.operations.members, last)));
         problems.extend(in_sync::problems(control, all));
         problems.extend(self.health.problems(control));
         problems.extend(self.operations.migrations.problems());

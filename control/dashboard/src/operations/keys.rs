@@ -47,8 +47,7 @@ fn layout_of(control: &Control, product: &Product) -> Result<KeyLayout, Refusal>
         return Err(Refusal::new(format!("some slots have no group: {LATER}")));
     }
     let group = |id: u16| {
-        let slots =
-            Vec::from_iter(product.slots().iter().filter(|it| it.group_id == id).map(|it| it.id));
+        let slots = product.slots_where(|slot| slot.group_id == id);
         Some(KeyGroup { id, primary: product.primary(id)?.to_owned(), slots: slot_set(&slots) })
     };
     Ok(KeyLayout {

@@ -30,7 +30,6 @@ use slog::{info, warn};
 use self::backups::Backup;
 use self::joining::add_proxy;
 use crate::clients::observer::Observations;
-use crate::clients::proxies::Unanswered;
 use crate::control::guard::Consent;
 use crate::control::{Control, codis_proxies};
 use crate::error::DashboardError;
@@ -44,8 +43,8 @@ use crate::product::{ProductChange, Refusal};
 const IDLE_ROUNDS: u32 = 10;
 
 /// What a leader knows of proxies that join or leave.
-#[derive(Default)]
 pub(crate) struct Members {
+    control: Rc<Control>,
     departed: departures::DepartedProxies,
     refused: joining::RefusedProxies,
     /// The rounds in which a drained proxy had no clients, by token.
@@ -53,6 +52,14 @@ pub(crate) struct Members {
 }
 
 impl Members {
+    /// Queries the proxies at the beginning of a term. Afterwards, [`Control::may_act`] has its result.
+    pub(crate) async fn begin(control: Rc<Control>) -> Result<Rc<Self>, CoordinatorError> {
+        control.survey().await?;
+        let (departed, refused, idle) = Default::default();
+        let members = Rc::new(Self { control, departed, refused, idle });
+        departures::begin(Rc::clone(&members)).await.map(|()| members)
+    }
+
     /// Forgets all other proxies.
     pub(crate) fn retain(&self, is_known: impl Fn(&String) -> bool) {
         self.idle.borrow_mut().retain(|token, _| is_known(token));
@@ -72,34 +79,29 @@ impl Members {
     }
 
     /// Starts, updates or removes a proxy after its answer.
-    pub(crate) async fn attend(
-        &self,
-        control: &Control,
-        proxy: &Proxy,
-        answer: Result<&Stats, &Unanswered>,
-        must_compare: bool,
-    ) {
-        let Ok(stats) = answer else { return };
+    pub(crate) async fn attend(&self, proxy: &Proxy, stats: &Stats, must_compare: bool) {
+        let control = &self.control;
+
         if control.meet(proxy, stats).await.is_err() {
             return;
         }
         if departures::has_ended(stats) {
             // It may not have the address of this leader. After an error, the leader has resigned.
-            let _ = departures::remove(control, self, proxy, stats).await;
+            let _ = departures::remove(self, proxy, stats).await;
             return;
         }
         if let Err(error) = sentinels::follow_proxy(control, stats).await {
             warn!(control.log, "cannot follow the Sentinels"; "error" => %error);
         }
         if self.is_drained(&proxy.token, stats) {
-            let removed = remove_proxy(control, self, &proxy.token, false).await;
+            let removed = remove_proxy(self, &proxy.token, false).await;
             let error = removed.err().map(|error| error.to_string());
             info!(control.log, "a drained proxy has no clients left and was stopped";
                 "proxy" => &proxy.admin_addr, "error" => &error);
             let action = format!("remove the drained proxy {}", proxy.admin_addr);
             control.report_result(action, error).await;
         } else if !stats.online && !stats.closed {
-            if let Err(error) = bring_online(control, self, proxy).await {
+            if let Err(error) = bring_online(self, proxy).await {
                 warn!(control.log, "cannot start a proxy"; "proxy" => &proxy.admin_addr, "error" => error);
             } else {
                 info!(control.log, "a proxy was started"; "proxy" => &proxy.admin_addr);
@@ -129,7 +131,8 @@ async fn refresh(
 }
 
 /// The proxies that were refused, do not answer, have no lease, or have invalid files.
-pub(crate) fn problems(control: &Control, members: &Members, last: &Observations) -> Vec<Problem> {
+pub(crate) fn problems(members: &Members, last: &Observations) -> Vec<Problem> {
+    let control = &members.control;
     let missing = control.leases.missing();
     let problem = |proxy: &Proxy| {
         let addr = &proxy.admin_addr;
@@ -192,15 +195,6 @@ fn reported_problems(addr: &str, stats: &Stats) -> Vec<Problem> {
     problems
 }
 
-/// Queries the proxies at the beginning of a term. Afterwards, [`Control::may_act`] has its result.
-pub(crate) async fn begin(
-    control: &Rc<Control>,
-    members: &Rc<Members>,
-) -> Result<(), CoordinatorError> {
-    control.survey().await?;
-    departures::begin(control, members).await
-}
-
 /// Refuses an order while the dashboard is outdated, unless it may end that, or reports a newer proxy.
 pub(crate) fn check_order(control: &Control, order: &Order) -> Result<(), DashboardError> {
     match order {
@@ -211,24 +205,24 @@ pub(crate) fn check_order(control: &Control, order: &Order) -> Result<(), Dashbo
 
 /// Executes an order that concerns a proxy, or that saves or replaces the product.
 pub(crate) async fn execute(
-    control: &Control,
     members: &Members,
     order: Order,
     consent: Consent,
 ) -> Result<OrderResult, DashboardError> {
+    let control = &members.control;
     match order {
         Order::AddProxy { addr, is_new } => {
-            add_proxy(control, members, &addr, is_new, consent).await?;
+            add_proxy(members, &addr, is_new, consent).await?;
         }
         Order::ReinitProxy { token } => {
             let proxy = known_proxy(control, &token)?;
-            bring_online(control, members, &proxy).await.map_err(DashboardError::Unfinished)?;
+            bring_online(members, &proxy).await.map_err(DashboardError::Unfinished)?;
         }
         Order::DrainProxy { token } => drain_proxy(control, &token).await?,
         Order::RemoveProxy { token, is_forced } => {
-            remove_proxy(control, members, &token, is_forced).await?;
+            remove_proxy(members, &token, is_forced).await?;
         }
-        Order::SignOffProxy { addr } => departures::sign_off(control, members, &addr).await?,
+        Order::SignOffProxy { addr } => departures::sign_off(members, &addr).await?,
         Order::Backup => return Ok(OrderResult::Text(backups::write(control)?)),
         Order::Restore { backup, by_keys } => {
             return recovery::restore(control, Backup::parse(backup)?, by_keys, consent)
@@ -245,7 +239,8 @@ pub(crate) async fn execute(
 }
 
 /// Sends all slots and the Sentinels to a proxy, and lets it accept clients.
-async fn bring_online(control: &Control, members: &Members, proxy: &Proxy) -> Result<(), String> {
+async fn bring_online(members: &Members, proxy: &Proxy) -> Result<(), String> {
+    let control = &members.control;
     let failed = |error| format!("the proxy {}: {error}", proxy.admin_addr);
     // ORDER: with its slots, the proxy connects to the primaries.
     self::expectations::send_first(control, proxy).await.map_err(failed)?;
@@ -274,11 +269,11 @@ async fn drain_proxy(control: &Control, token: &str) -> Result<(), DashboardErro
 
 /// Stops a proxy and removes it from the product.
 async fn remove_proxy(
-    control: &Control,
     members: &Members,
     token: &str,
     is_forced: bool,
 ) -> Result<(), DashboardError> {
+    let control = &members.control;
     let proxy = known_proxy(control, token)?;
     let _membership = members.departed.membership(token).lock_owned().await;
     if let Err(error) = control.proxies.shut_down(&proxy).await {
@@ -292,7 +287,7 @@ async fn remove_proxy(
             "proxy" => &proxy.admin_addr, "error" => error);
     }
     control.change(|_| Ok(vec![ProductChange::RemoveProxy(token.to_owned())])).await?;
-    departures::forget(control, members, &proxy).await?;
+    departures::forget(members, &proxy).await?;
     control.leases.forget(token).await.map_err(DashboardError::Store)
 }
 

@@ -62,7 +62,7 @@ const SEARCH_PERIOD: Duration = Duration::from_secs(1);
 
 /// The migrations of a leader.
 pub(crate) struct Migrations {
-    control: Rc<Control>,
+    pub(crate) control: Rc<Control>,
     is_paused: Cell<bool>,
     /// By the target group at the start.
     running: RefCell<BTreeMap<u16, Rc<Running>>>,

@@ -10,7 +10,6 @@
 
 use std::collections::BTreeSet;
 
-use coordinator::codis3::Slot;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use transfer::KeyCount;
@@ -210,8 +209,7 @@ fn has_slots(product: &Product) -> bool {
 
 /// Offline slots in even ranges.
 fn spread(product: &Product, groups: &[u16]) -> Vec<(u16, u16)> {
-    let is_offline = |slot: &&Slot| slot.group_id == 0 && slot.action.index == 0;
-    let slots: Vec<u16> = product.slots().iter().filter(is_offline).map(|slot| slot.id).collect();
+    let slots = product.slots_where(|slot| slot.group_id == 0 && slot.action.index == 0);
     let len = slots.len();
     let group = |place: usize| groups.get(place * groups.len() / len.max(1)).copied();
     slots.iter().enumerate().filter_map(|(place, slot)| Some((*slot, group(place)?))).collect()

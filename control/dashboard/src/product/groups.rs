@@ -1,6 +1,6 @@
 //! Groups and their servers. The first server of a group is its primary.
 
-use coordinator::codis3::{Group, GroupId, GroupServer, SyncAction, SyncState};
+use coordinator::codis3::{Group, GroupId, GroupServer, Slot, SyncAction, SyncState};
 use routing::TLS_SCHEME;
 
 use super::{Operation, Product, ProductChange, Refusal};
@@ -38,6 +38,11 @@ impl Product {
     #[must_use]
     pub fn serves_reads(&self, addr: &str) -> bool {
         self.servers().any(|server| server.addr == addr && server.replica_group)
+    }
+
+    /// The numbers of some slots.
+    pub fn slots_where(&self, is_wanted: impl Fn(&Slot) -> bool) -> Vec<u16> {
+        self.slots.iter().filter(|slot| is_wanted(slot)).map(|slot| slot.id).collect()
     }
 
     /// The servers of all groups.

@@ -83,11 +83,9 @@ pub(crate) async fn risk_of_group(control: &Control, group: u16) -> Option<Strin
 
 /// The slots that a group serves, and those of which it has leftovers while another group serves them.
 async fn slots_with_known_keys(control: &Control, group: u16) -> BTreeSet<u16> {
-    let (mut known, leftovers): (BTreeSet<u16>, _) = control.read(|product| {
-        let own = product.slots().iter().filter(|slot| slot.group_id == group);
-        (own.map(|slot| slot.id).collect(), leftovers_in(product, group))
-    });
-    for (owner, slots) in leftovers {
+    let mut known = control
+        .read(|product| BTreeSet::from_iter(product.slots_where(|slot| slot.group_id == group)));
+    for (owner, slots) in control.read(|product| leftovers_in(product, group)) {
         let primary = control.primary(owner);
         if let Some(primary) = primary
             && control.servers.info(&primary).await.is_ok()

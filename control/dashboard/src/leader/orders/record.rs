@@ -101,8 +101,7 @@ impl Record {
                 format!("{order}: {}", routes(before, &Vec::from_iter(plan.clone())))
             }
             (Order::DrainGroup { group, .. }, Some(_)) => {
-                let own = before.slots().iter().filter(|slot| slot.group_id == *group);
-                match own.map(|slot| slot.id).collect::<Vec<_>>().as_slice() {
+                match before.slots_where(|slot| slot.group_id == *group).as_slice() {
                     [] => order.to_string(),
                     slots => format!("{order} with slots {}", slots_text(slots)),
                 }

@@ -1,7 +1,7 @@
 //! Executes the orders that concern slots and migrations.
 
 use crate::control::guard::{self, Consent};
-use crate::control::{Control, all_slots, slots_of};
+use crate::control::{all_slots, slots_of};
 use crate::error::DashboardError;
 use crate::operations::migrations::{Migrations, requests, weights};
 use crate::order::{Order, OrderResult};
@@ -9,11 +9,11 @@ use crate::product::{Product, Refusal, allow_eviction};
 
 /// Executes an order that concerns slots.
 pub(super) async fn execute(
-    control: &Control,
     migrations: &Migrations,
     order: Order,
     consent: Consent,
 ) -> Result<OrderResult, DashboardError> {
+    let control = &migrations.control;
     let defaults = admin_api::moves::MoveOptions::default();
     let request = async |slots: &[(u16, u16)], allow| {
         migrations.request(slots, allow, &defaults, consent).await
@@ -34,7 +34,7 @@ pub(super) async fn execute(
             let slots: Vec<_> = slots.into_iter().map(|slot| (slot, target)).collect();
             request(&slots, allow).await?;
         }
-        Order::CancelMigrations { slots } => cancel(control, migrations, &slots).await?,
+        Order::CancelMigrations { slots } => cancel(migrations, &slots).await?,
         Order::DrainGroup { group, allow } => {
             migrations.drain(group, allow, consent).await?;
         }
@@ -50,7 +50,7 @@ pub(super) async fn execute(
             migrations.set_rates(keys_per_second, bytes_per_second);
             migrations.store().await?;
         }
-        Order::Assign { slots } => assign(control, migrations, &slots, consent).await?,
+        Order::Assign { slots } => assign(migrations, &slots, consent).await?,
         Order::Rebalance { is_confirmed, by, allow } => {
             let plan = weights::plan(control, by, &migrations.draining()).await?;
             if is_confirmed {
@@ -65,11 +65,8 @@ pub(super) async fn execute(
     Ok(OrderResult::Done)
 }
 
-async fn cancel(
-    control: &Control,
-    migrations: &Migrations,
-    slots: &[u16],
-) -> Result<(), DashboardError> {
+async fn cancel(migrations: &Migrations, slots: &[u16]) -> Result<(), DashboardError> {
+    let control = &migrations.control;
     control.read(|product| product.withdraw_migrations(slots))?;
     // A drain would request the migrations again.
     for group in control.read(|product| migrations.drains_of(product, slots)) {
@@ -83,11 +80,11 @@ async fn cancel(
 }
 
 async fn assign(
-    control: &Control,
     migrations: &Migrations,
     slots: &[(u16, u16)],
     consent: Consent,
 ) -> Result<(), DashboardError> {
+    let control = &migrations.control;
     let assigned = |product: &Product| {
         migrations.check_targets(slots)?;
         product.assign(slots)

@@ -111,10 +111,10 @@ impl Backups {
     pub(super) async fn mark(&self, id: &str) -> Result<OrderResult, DashboardError> {
         let control = &self.control;
         let layout = self.layout(id)?;
-        let of_server = |error: transfer::TransferError| DashboardError::Server(error.to_string());
+
         // The snapshots have begun, so a later restart fails the backup.
         let context = CheckedLayout::of(control).await?.primaries.context();
-        let positions = transfer::positions(&layout.groups, &context).await.map_err(of_server)?;
+        let positions = transfer::positions(&layout.groups, &context).await?;
         check_layout(control, &self.layout(id)?)?;
         let begun = Instant::now();
         let (positions, time_ms) =
@@ -123,11 +123,7 @@ impl Backups {
         // A newer leader would have released the slots.
         control.confirm_term().await?;
         check_layout(control, &layout)?;
-        Ok(OrderResult::Moment(KeyMoment {
-            time_ms,
-            held_ms,
-            positions: positions.map_err(of_server)?,
-        }))
+        Ok(OrderResult::Moment(KeyMoment { time_ms, held_ms, positions: positions? }))
     }
 
     pub(super) async fn release(

@@ -21,7 +21,6 @@ use tokio::time::sleep;
 
 use super::{Members, add_proxy};
 use crate::clients::store::Document;
-use crate::control::Control;
 use crate::control::guard::Consent;
 use crate::error::DashboardError;
 use crate::product::{ProductChange, Refusal};
@@ -52,27 +51,25 @@ impl DepartedProxies {
 }
 
 /// Reads the departed proxies, and adds them again when they return.
-pub(super) async fn begin(
-    control: &Rc<Control>,
-    members: &Rc<Members>,
-) -> Result<(), CoordinatorError> {
+pub(super) async fn begin(members: Rc<Members>) -> Result<(), CoordinatorError> {
+    let control = Rc::clone(&members.control);
     let stored = control.store.load_document(Document::Departed).await?;
     members.departed.proxies.replace(serde_json::from_slice(&stored).unwrap_or_default());
-    let (term, members) = (Rc::clone(control), Rc::clone(members));
     control.spawn(async move {
         loop {
             sleep(PERIOD).await;
-            add_returned(&term, &members).await;
+            add_returned(&members).await;
         }
     });
     Ok(())
 }
 
-async fn add_returned(control: &Control, members: &Members) {
+async fn add_returned(members: &Members) {
+    let control = &members.control;
     let departed = members.departed.proxies.borrow().clone();
     for (proxy, _) in control.answering(departed, PERIOD).await.iter().filter(|it| !it.1.closed) {
         let addr = &proxy.admin_addr;
-        match add_proxy(control, members, addr, false, Consent::Missing).await {
+        match add_proxy(members, addr, false, Consent::Missing).await {
             Ok(()) => control.report(format!("add the proxy {addr} again")).await,
             Err(error) => {
                 debug!(control.log, "cannot add a proxy again"; "proxy" => addr, "error" => %error);
@@ -82,11 +79,8 @@ async fn add_returned(control: &Control, members: &Members) {
 }
 
 /// Executes the request of a proxy that stops.
-pub(super) async fn sign_off(
-    control: &Control,
-    members: &Members,
-    addr: &str,
-) -> Result<(), DashboardError> {
+pub(super) async fn sign_off(members: &Members, addr: &str) -> Result<(), DashboardError> {
+    let control = &members.control;
     let proxies: Vec<Proxy> = control.read(|product| {
         product.proxies().into_iter().filter(|proxy| proxy.admin_addr == addr).cloned().collect()
     });
@@ -96,7 +90,7 @@ pub(super) async fn sign_off(
     // INVARIANT G-3: the request may be late, and a new process may have the address.
     let answers = control.answering(proxies, PERIOD).await;
     match answers.iter().find(|(_, stats)| has_ended(stats)) {
-        Some((proxy, stats)) => remove(control, members, proxy, stats).await,
+        Some((proxy, stats)) => remove(members, proxy, stats).await,
         None => {
             Err(Refusal::new(format!("the proxy {addr} does not confirm that it stops")).into())
         }
@@ -110,11 +104,11 @@ pub(super) fn has_ended(stats: &Stats) -> bool {
 
 /// Removes a proxy that has reported its end.
 pub(super) async fn remove(
-    control: &Control,
     members: &Members,
     proxy: &Proxy,
     stats: &Stats,
 ) -> Result<(), DashboardError> {
+    let control = &members.control;
     let token = &proxy.token;
     let _membership = members.departed.membership(token).lock_owned().await;
     // INVARIANT G-3: a new process may have been started since the report.
@@ -123,7 +117,7 @@ pub(super) async fn remove(
     }
     let returns = stats.registration.as_ref().is_some_and(|it| it.has_dashboard_argument);
     if !returns && !stats.draining {
-        update(control, members, |departed| {
+        update(members, |departed| {
             // An operator may have removed it.
             if control.read(|product| product.proxy(token).is_some()) {
                 departed.retain(|other| other.admin_addr != proxy.admin_addr);
@@ -140,22 +134,18 @@ pub(super) async fn remove(
 }
 
 /// Stops waiting for a proxy: it has returned, or an operator has removed it.
-pub(super) async fn forget(
-    control: &Control,
-    members: &Members,
-    proxy: &Proxy,
-) -> Result<(), DashboardError> {
-    update(control, members, |departed| {
+pub(super) async fn forget(members: &Members, proxy: &Proxy) -> Result<(), DashboardError> {
+    update(members, |departed| {
         departed.retain(|other| other.admin_addr != proxy.admin_addr);
     })
     .await
 }
 
 async fn update(
-    control: &Control,
     members: &Members,
     change: impl FnOnce(&mut Vec<Proxy>),
 ) -> Result<(), DashboardError> {
+    let control = &members.control;
     let _saving = members.departed.saving.lock().await;
     let mut departed = members.departed.proxies.borrow().clone();
     change(&mut departed);

@@ -66,12 +66,12 @@ impl RefusedProxies {
 
 /// Registers the proxy with this admin address, and starts it.
 pub(super) async fn add_proxy(
-    control: &Control,
     members: &Members,
     addr: &str,
     is_new: bool,
     consent: Consent,
 ) -> Result<(), DashboardError> {
+    let control = &members.control;
     config::check_connectable(addr).map_err(|error| Refusal::new(error.to_string()))?;
     let proxy = control.proxies.find(addr).await.map_err(DashboardError::Proxies)?;
     let stats = control.proxies.stats(&proxy).await;
@@ -119,8 +119,8 @@ pub(super) async fn add_proxy(
     });
     registered.await?;
     members.refused.0.borrow_mut().remove(&proxy.admin_addr);
-    departures::forget(control, members, &proxy).await?;
-    bring_online(control, members, &proxy).await.map_err(DashboardError::Unfinished)?;
+    departures::forget(members, &proxy).await?;
+    bring_online(members, &proxy).await.map_err(DashboardError::Unfinished)?;
     if let Some((groups, _)) = brought {
         let action = format!("take over the slots of the proxy {addr}, groups: {}", groups.len());
         control.report(action).await;

@@ -67,11 +67,9 @@ pub(super) async fn check_fallback(
 
 /// The share of the source's keys that belongs to a batch. 0 if the source does not answer.
 pub(super) async fn estimate_keys(control: &Control, batch: &Batch) -> u64 {
-    let addr = control.primary(batch.source);
-    let slots = control.read(|product| {
-        product.slots().iter().filter(|slot| slot.group_id == batch.source).count()
-    });
-    let Some(addr) = addr else { return 0 };
+    let Some(addr) = control.primary(batch.source) else { return 0 };
+    let slots =
+        control.read(|product| product.slots_where(|slot| slot.group_id == batch.source).len());
     let keys = control.servers.info(&addr).await.map_or(0, |info| key_count(&info));
     let (part, all) = (batch.slots.len() as u64, slots.max(1) as u64);
     keys.saturating_mul(part) / all

@@ -53,7 +53,7 @@ impl Migrations {
         };
         let first = self.choose(all, running).await?;
         if !first.transfer.is_copy() {
-            running.end_copy(batch);
+            running.restart(batch, None);
             return check_fallback(control, batch, &first.transfer).await.map(|()| Copied::No);
         }
         self.prepare_part(&first).await?;
@@ -92,11 +92,8 @@ impl Migrations {
         let transfer = self
             .transfer(&primaries, &batch, running)
             .ok_or_else(|| of_server("the slots are offline"))?;
-        let transfer = transfer
-            .with_limits(Rc::clone(&running.limits))
-            .with_chosen_method()
-            .await
-            .map_err(of_server)?;
+        let transfer =
+            transfer.with_limits(Rc::clone(&running.limits)).with_chosen_method().await?;
         Ok(CopyPart { primaries, batch, running: Rc::clone(running), transfer })
     }
 
@@ -107,7 +104,7 @@ impl Migrations {
         if control.read(|product| leftovers_in(product, batch.source).contains_key(&batch.target)) {
             let _ = self.delete_leftovers(batch.source, Some(batch.target)).await;
         }
-        running.begin_copy(batch, estimate_keys(control, batch).await);
+        running.restart(batch, Some(estimate_keys(control, batch).await));
 
         self.handle_stray_keys(transfer, running).await?;
         self.note_processes(transfer).await?;
@@ -147,8 +144,7 @@ impl Migrations {
             parts.iter().for_each(|part| drop(part.running.hold_error.replace(error.clone())));
         };
         set_hold_error(None);
-        let mut copy =
-            SlotCopy::connect(&transfers, std::env::temp_dir()).await.map_err(of_server)?;
+        let mut copy = SlotCopy::connect(&transfers, std::env::temp_dir()).await?;
         // ORDER: from now on, the copy fails if one of its servers restarts.
         for part in parts {
             part.primaries.confirm().await?;

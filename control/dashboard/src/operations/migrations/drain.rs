@@ -85,7 +85,7 @@ impl Migrations {
             return Err(Refusal::new(format!("group {group} is not being drained")).into());
         }
         self.end_drain(group).await?;
-        let own = |product: &Product| slots_where(product, |slot| slot.group_id == group);
+        let own = |product: &Product| product.slots_where(|slot| slot.group_id == group);
         self.control.change(|product| product.withdraw_migrations(&own(product))).await?;
         self.cancel(&self.control.read(own));
         Ok(())
@@ -181,14 +181,9 @@ impl Migrations {
     }
 }
 
-/// The numbers of some slots.
-pub(super) fn slots_where(product: &Product, is_wanted: impl Fn(&Slot) -> bool) -> Vec<u16> {
-    product.slots().iter().filter(|slot| is_wanted(slot)).map(|slot| slot.id).collect()
-}
-
 fn check_no_arrivals(product: &Product, group: u16) -> Result<(), Refusal> {
     product.existing_group(group)?;
-    let arriving = slots_where(product, |slot| slot.action.target_id == group);
+    let arriving = product.slots_where(|slot| slot.action.target_id == group);
     if arriving.is_empty() {
         return Ok(());
     }
@@ -204,9 +199,8 @@ fn plan(
     group: u16,
     draining: &BTreeSet<u16>,
 ) -> Result<Vec<(u16, u16)>, Refusal> {
-    let leaving = slots_where(product, |slot| {
-        slot.group_id == group && slot.action.state == ActionState::Nothing
-    });
+    let leaving = product
+        .slots_where(|slot| slot.group_id == group && slot.action.state == ActionState::Nothing);
     let others = product.groups().filter(|one| one.id != group && !draining.contains(&one.id));
     let mut sizes: BTreeMap<u16, usize> =
         others.filter(|one| !one.servers.is_empty()).map(|one| (one.id, 0)).collect();

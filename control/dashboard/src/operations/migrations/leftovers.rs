@@ -56,7 +56,7 @@ impl Migrations {
 
         transfer: &KeyTransfer,
     ) -> Result<(), DashboardError> {
-        let mut run_ids = transfer.run_ids().await.map_err(of_server)?;
+        let mut run_ids = transfer.run_ids().await?;
         let is_primary = |addr: &str| {
             self.control.read(|product| product.primaries().any(|(_, one)| one == addr))
         };
@@ -148,7 +148,7 @@ impl Migrations {
             let observer = Rc::new(Cleaned { control: Rc::clone(control), group });
             let transfer = primaries.transfer(&batch, MoveOptions::default(), observer);
             let transfer = transfer.ok_or_else(|| of_server("the slots are offline"))?;
-            let mut leftovers = Leftovers::connect(transfer).await.map_err(of_server)?;
+            let mut leftovers = Leftovers::connect(transfer).await?;
             control.confirm_term().await?;
             let is_same = || {
                 control.read(|product| {
@@ -160,12 +160,12 @@ impl Migrations {
             }
             let run_ids = self.run_ids.borrow().clone();
             let switch = self.switches.borrow().get(&(group, owner)).cloned();
-            match leftovers.reason_to_keep(&run_ids, switch.as_ref()).await.map_err(of_server)? {
+            match leftovers.reason_to_keep(&run_ids, switch.as_ref()).await? {
                 Some(reason) => {
                     self.keep(KeptKeys { group, slots: slots.to_vec(), reason }, switch.is_some())
                         .await?;
                 }
-                None => leftovers.delete(&slot_set(slots)).await.map_err(of_server)?,
+                None => leftovers.delete(&slot_set(slots)).await?,
             }
             // If it has just restarted without its data, the replica that replaces it still has the keys. This also updates
             // its number of keys, which would otherwise be reported as keys without slots.

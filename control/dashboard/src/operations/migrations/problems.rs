@@ -3,7 +3,7 @@
 use coordinator::codis3::ActionState;
 use transfer::{Obstacle, ObstacleKind};
 
-use super::drain::{Drain, slots_where};
+use super::drain::Drain;
 use super::kept_keys::KeptKeys;
 use super::running::Running;
 use super::{Migrations, slot_set};
@@ -28,7 +28,7 @@ impl Migrations {
         problems.extend(self.kept_keys.borrow().iter().map(KeptKeys::problem));
         let open = self
             .control
-            .read(|product| slots_where(product, |slot| slot.action.state != ActionState::Nothing));
+            .read(|product| product.slots_where(|slot| slot.action.state != ActionState::Nothing));
         if self.is_paused() && !open.is_empty() {
             let text = format!("migrations are paused: slots {} wait", slots_text(&open));
             let order = Order::PauseMigrations { is_paused: false };
@@ -88,7 +88,7 @@ impl Migrations {
             return Some(drain_cancellation(progress.source));
         }
         let slots = self.control.read(|product| {
-            slots_where(product, |slot| {
+            product.slots_where(|slot| {
                 slot.group_id == progress.source && slot.action.target_id == progress.target
             })
         });

@@ -70,7 +70,7 @@ pub(crate) async fn check(
         transfers.iter().filter(|_| options.stray == admin_api::moves::StrayKeys::Delete)
     {
         let risk = transfer::StrayDeletion::risk(transfer, guard::COUNT_TIME).await;
-        guard::check(consent, risk.map_err(super::of_server)?)?;
+        guard::check(consent, risk?)?;
     }
     if super::options::may_copy(control, options) {
         transfers = with_methods(transfers).await?;

@@ -194,20 +194,12 @@ impl Running {
         self.progress.borrow().copy.is_some()
     }
 
-    /// Starts the progress of a copy, which may have more slots than the batch had.
-    pub(super) fn begin_copy(&self, batch: &Batch, keys_total: u64) {
+    /// Starts the progress again. A copy may have more slots than the batch had. `None`: keys move one by one.
+    pub(super) fn restart(&self, batch: &Batch, keys_to_copy: Option<u64>) {
         self.progress.replace_with(|old| BatchProgress {
-            keys_total,
+            keys_total: keys_to_copy.unwrap_or(0),
             error: old.error.take(),
-            copy: Some(CopyReport::default()),
-            ..BatchProgress::new(batch)
-        });
-    }
-
-    /// The keys of a batch move one by one.
-    pub(super) fn end_copy(&self, batch: &Batch) {
-        self.progress.replace_with(|old| BatchProgress {
-            error: old.error.take(),
+            copy: keys_to_copy.map(|_| CopyReport::default()),
             ..BatchProgress::new(batch)
         });
     }

@@ -125,7 +125,7 @@ impl Migrations {
             self.find_blocking_keys(transfer, running).await;
         }
         self.user_deletions.cancel((batch.source, batch.target)).await;
-        let method = prepare(control, batch, transfer).await.map_err(of_server)?;
+        let method = prepare(control, batch, transfer).await?;
         let begun = control.change(|product| Ok(batch.begun(product, method))).await?;
         if begun.is_empty() && method.has_source_user {
             self.user_deletions.delete(control, (batch.source, batch.target)).await;

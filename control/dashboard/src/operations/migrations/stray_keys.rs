@@ -49,7 +49,7 @@ impl Migrations {
         let mut risks = Vec::new();
         for risk in join_all(transfers.iter().map(|one| StrayDeletion::risk(one, COUNT_TIME))).await
         {
-            risks.extend(risk.map_err(of_server)?);
+            risks.extend(risk?);
         }
         guard::check(consent, (!risks.is_empty()).then(|| risks.join(". ")))?;
         found.iter().for_each(|running| running.stray_deletion.set(Some(consent)));
@@ -63,12 +63,12 @@ impl Migrations {
         transfer: &KeyTransfer,
         running: &Running,
     ) -> Result<(), DashboardError> {
-        StrayDeletion::fence(transfer).await.map_err(of_server)?;
+        StrayDeletion::fence(transfer).await?;
         let requested = self.requested_deletion(&Vec::from_iter(
             transfer.request().slots.iter().map(routing::SlotId::number),
         ));
         let Some(consent) = running.stray_deletion.get().or(requested) else { return Ok(()) };
-        let deletion = StrayDeletion::connect(transfer).await.map_err(of_server)?;
+        let deletion = StrayDeletion::connect(transfer).await?;
         self.control.confirm_term().await?;
         running.stray_deletion.set(None);
         let deleted = deletion.run(consent == Consent::Given).await.map_err(of_server);
