@@ -45,7 +45,7 @@ use crate::clients::proxies::Proxies;
 use crate::clients::proxies::leases::Leases;
 use crate::clients::servers::Servers;
 use crate::clients::store::{Document, NewDocument, Store};
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::events::{Events, OWN_NAME};
 
 use crate::product::copies::without_lost_leftovers;
@@ -143,7 +143,7 @@ impl Control {
     pub(crate) async fn change(
         &self,
         plan: impl FnOnce(&Product) -> Result<Vec<ProductChange>, Refusal>,
-    ) -> Result<Vec<ProductChange>, DashboardError> {
+    ) -> Result<Vec<ProductChange>> {
         self.change_with(&[], plan).await
     }
 
@@ -151,7 +151,7 @@ impl Control {
     pub(crate) async fn change_one(
         &self,
         plan: impl FnOnce(&Product) -> Result<ProductChange, Refusal>,
-    ) -> Result<(), DashboardError> {
+    ) -> Result<()> {
         self.change(|product| Ok(vec![plan(product)?])).await.map(drop)
     }
 
@@ -159,7 +159,7 @@ impl Control {
     pub(crate) async fn change_if(
         &self,
         plan: impl FnOnce(&Product) -> Option<ProductChange>,
-    ) -> Result<bool, DashboardError> {
+    ) -> Result<bool> {
         Ok(!self.change(|product| Ok(Vec::from_iter(plan(product)))).await?.is_empty())
     }
 
@@ -168,7 +168,7 @@ impl Control {
         &self,
         documents: &[NewDocument],
         plan: impl FnOnce(&Product) -> Result<Vec<ProductChange>, Refusal>,
-    ) -> Result<Vec<ProductChange>, DashboardError> {
+    ) -> Result<Vec<ProductChange>> {
         let _turn = self.turn.lock().await;
         let changes = self.read(plan)?;
         self.read(|product| product.admit_changes(&changes))?;
@@ -180,7 +180,7 @@ impl Control {
     }
 
     /// Fails if another dashboard has become the leader. That one finds every connection which exists now, and closes it.
-    pub(crate) async fn confirm_term(&self) -> Result<(), DashboardError> {
+    pub(crate) async fn confirm_term(&self) -> Result<()> {
         self.confirm_term_after(|| Ok(())).await
     }
 
@@ -188,7 +188,7 @@ impl Control {
     pub(crate) async fn confirm_term_after(
         &self,
         step: impl FnOnce() -> Result<(), Refusal>,
-    ) -> Result<(), DashboardError> {
+    ) -> Result<()> {
         let _turn = self.turn.lock().await;
         step()?;
         self.store(&[], &[]).await
@@ -282,18 +282,14 @@ impl Control {
         &self,
         name: Document,
         value: &impl Serialize,
-    ) -> Result<(), DashboardError> {
+    ) -> Result<()> {
         let data = serde_json::to_vec(value).unwrap_or_default();
         let _turn = self.turn.lock().await;
         self.check_current()?;
         self.write_or_resign(self.store.save_document(name, data)).await
     }
 
-    async fn store(
-        &self,
-        changes: &[ProductChange],
-        documents: &[NewDocument],
-    ) -> Result<(), DashboardError> {
+    async fn store(&self, changes: &[ProductChange], documents: &[NewDocument]) -> Result<()> {
         self.check_current()?;
         self.write_or_resign(self.store.write(changes, documents)).await?;
         self.announce();
@@ -303,7 +299,7 @@ impl Control {
     async fn write_or_resign(
         &self,
         write: impl Future<Output = Result<(), CoordinatorError>>,
-    ) -> Result<(), DashboardError> {
+    ) -> Result<()> {
         if self.has_resigned.get() {
             return Err(DashboardError::NoLeader);
         }

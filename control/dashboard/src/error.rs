@@ -6,6 +6,9 @@ use transfer::TransferError;
 
 use crate::product::Refusal;
 
+/// The result of a step of the dashboard.
+pub(crate) type Result<T, E = DashboardError> = std::result::Result<T, E>;
+
 /// An error of the dashboard, by what the caller can do.
 #[derive(Clone, Debug, Error)]
 pub enum DashboardError {

@@ -8,7 +8,7 @@ use admin_api::product::{WARNING_PREFIX, WARNING_SECONDS};
 
 use super::Control;
 use super::guard::{self, Consent};
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::events::now;
 use crate::product::fitness::{Demands, Flaw, Role, Server, Severity, flaws};
 use crate::product::{Refusal, ServerState};
@@ -31,11 +31,7 @@ impl Control {
     }
 
     /// Refuses a server that has a flaw of this severity, whatever its role.
-    pub(crate) async fn refuse_flaw(
-        &self,
-        addr: &str,
-        severity: Severity,
-    ) -> Result<(), DashboardError> {
+    pub(crate) async fn refuse_flaw(&self, addr: &str, severity: Severity) -> Result<()> {
         let state = self.examine(addr).await.map_err(DashboardError::Server)?;
         let all = flaws(Server { addr, state: &state }, Role::Primary, self.demands(0));
         let found = all.into_iter().find(|flaw| flaw.severity == severity);
@@ -48,7 +44,7 @@ impl Control {
         group: u16,
         addr: &str,
         consent: Consent,
-    ) -> Result<(), DashboardError> {
+    ) -> Result<()> {
         let replicas = self.read(|product| {
             product.existing_group(group).map(|group| group.servers.len().saturating_sub(1))
         })?;

@@ -31,7 +31,7 @@ use tokio::time::timeout;
 use super::Control;
 use super::updates::LOCK;
 use crate::clients::store::Document;
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::order::Order;
 use crate::problem::{Problem, Remedy};
 use crate::product::{Durability, Operation, Product, ProductChange, Refusal};
@@ -162,7 +162,7 @@ impl Control {
     }
 
     /// Checks the generation of a proxy. An error: this leader must not change anything.
-    pub(crate) async fn meet(&self, proxy: &Proxy, stats: &Stats) -> Result<(), DashboardError> {
+    pub(crate) async fn meet(&self, proxy: &Proxy, stats: &Stats) -> Result<()> {
         let generation = generation_of(stats);
         let is_noted = {
             let newer = self.standing.newer.borrow();
@@ -220,7 +220,7 @@ impl Control {
     }
 
     /// Lets the product supersede the slots of this generation of another store.
-    pub(crate) async fn accept(&self, generation: Generation) -> Result<(), DashboardError> {
+    pub(crate) async fn accept(&self, generation: Generation) -> Result<()> {
         let _turn = self.turn.lock().await;
         self.check_current()?;
         self.write_or_resign(self.store.supersede(&[], &[generation], &[])).await?;
@@ -234,7 +234,7 @@ impl Control {
         &self,
         accepted: &[Generation],
         plan: impl FnOnce(&Product) -> Result<Vec<ProductChange>, Refusal>,
-    ) -> Result<(), DashboardError> {
+    ) -> Result<()> {
         let _turn = self.turn.lock().await;
         let mut changes = self.read(plan)?;
         // The strictest known mode stays. The sets only stay if this store is the current one.
@@ -298,7 +298,7 @@ impl Control {
     }
 
     /// Fails unless this leader may change the product (INVARIANT G-2).
-    pub(crate) fn check_current(&self) -> Result<(), DashboardError> {
+    pub(crate) fn check_current(&self) -> Result<()> {
         match self.outdated_text() {
             Some(text) => {
                 Err(Refusal::new(format!("{text}; `keyway admin recover` takes their state"))

@@ -24,7 +24,7 @@ use routing::placement::Placement;
 use transfer::{KeyCensus, TransferContext};
 
 use crate::control::Control;
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::product::{KEY_SPACE, Product};
 
 /// After this time, a number of keys is a lower bound.
@@ -49,7 +49,7 @@ impl Consent {
 }
 
 /// Refuses a step that is not confirmed. `risk` says what would be lost, with the number of keys.
-pub(crate) fn require(consent: Consent, risk: String) -> Result<(), DashboardError> {
+pub(crate) fn require(consent: Consent, risk: String) -> Result<()> {
     if consent == Consent::Missing {
         return Err(DashboardError::Unconfirmed(risk));
     }
@@ -59,7 +59,7 @@ pub(crate) fn require(consent: Consent, risk: String) -> Result<(), DashboardErr
 }
 
 /// The same for a step that may have no risk.
-pub(crate) fn check(consent: Consent, risk: Option<String>) -> Result<(), DashboardError> {
+pub(crate) fn check(consent: Consent, risk: Option<String>) -> Result<()> {
     risk.map_or(Ok(()), |risk| require(consent, risk))
 }
 

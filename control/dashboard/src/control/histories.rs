@@ -15,7 +15,7 @@ use tokio::sync::Mutex;
 use crate::clients::servers::LastAnswer;
 use crate::clients::store::Document;
 use crate::control::Control;
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::events::now;
 use crate::product::{Comparison, Lineage, Mandate, Product, Scene, Sight, compare};
 
@@ -116,7 +116,7 @@ pub(crate) async fn update(
     control: &Control,
     id: u16,
     edit: impl FnOnce(&mut Lineage),
-) -> Result<(), DashboardError> {
+) -> Result<()> {
     let saving = control.histories.saving.lock().await;
     let compared = control.comparison(id);
     let mut lineage = compared.map_or_else(|| Lineage::unknown(id), |one| one.lineage);

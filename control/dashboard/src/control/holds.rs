@@ -6,12 +6,12 @@ use slog::warn;
 
 use super::updates::LOCK;
 use super::{Control, all_slots};
-use crate::error::DashboardError;
+use crate::error::Result;
 use crate::product::copies::set_held;
 
 impl Control {
     /// Locks slots on all proxies. If one does not accept that, all release them again.
-    pub(crate) async fn hold(&self, slots: &[u16]) -> Result<(), DashboardError> {
+    pub(crate) async fn hold(&self, slots: &[u16]) -> Result<()> {
         self.check_current()?;
         set_held(&mut self.product.borrow_mut(), slots, true);
         self.announce();
@@ -23,10 +23,7 @@ impl Control {
     }
 
     /// Holds all slots for a step. The requests in flight and blocking commands have ended before it begins.
-    pub(crate) async fn holding_all<T>(
-        &self,
-        step: impl Future<Output = T>,
-    ) -> Result<T, DashboardError> {
+    pub(crate) async fn holding_all<T>(&self, step: impl Future<Output = T>) -> Result<T> {
         let _turn = self.updates.holding_all.lock().await;
         self.hold(&all_slots()).await?;
         let result = step.await;

@@ -20,7 +20,7 @@ use tokio::sync::Mutex;
 
 use crate::clients::store::Document;
 use crate::control::Control;
-use crate::error::DashboardError;
+use crate::error::Result;
 use crate::events::now;
 use crate::product::{Cause, Loss, ServerState, is_promoting, slot_set, slots_at_risk};
 
@@ -108,7 +108,7 @@ pub(crate) async fn begin(
     group: u16,
     (addr, replica): (&str, &ServerState),
     cause: Cause,
-) -> Result<(), DashboardError> {
+) -> Result<()> {
     discard(control, group).await?;
     let lineage = control.histories.of(group);
     let extent =
@@ -159,7 +159,7 @@ pub(crate) async fn begin(
 }
 
 /// Removes the pending record of a group: nothing is lost.
-pub(crate) async fn discard(control: &Control, group: u16) -> Result<(), DashboardError> {
+pub(crate) async fn discard(control: &Control, group: u16) -> Result<()> {
     if !control.losses.is_accepted(group) {
         return Ok(());
     }
@@ -167,7 +167,7 @@ pub(crate) async fn discard(control: &Control, group: u16) -> Result<(), Dashboa
 }
 
 /// Reports the pending record of a group, whose replica is the primary now.
-pub(crate) async fn report(control: &Control, group: u16) -> Result<(), DashboardError> {
+pub(crate) async fn report(control: &Control, group: u16) -> Result<()> {
     let reported = change(control, |records| {
         let place = records.iter().position(|record| record.is_pending_for(group))?;
         let record =
@@ -206,7 +206,7 @@ pub(crate) fn describe(offset: u64, least: Loss) -> String {
 
 /// Reads the exact loss from the last answers of a group's old primaries, before they become replicas. After a restart,
 /// it stays unknown.
-pub(crate) async fn correct(control: &Control, group: u16) -> Result<(), DashboardError> {
+pub(crate) async fn correct(control: &Control, group: u16) -> Result<()> {
     let state = |addr: &str| control.servers.last_state(addr);
     let is_open = |record: &FailoverRecord| {
         record.group == group
@@ -247,7 +247,7 @@ pub(crate) async fn correct(control: &Control, group: u16) -> Result<(), Dashboa
 async fn change<T>(
     control: &Control,
     edit: impl FnOnce(&mut Vec<FailoverRecord>) -> T,
-) -> Result<T, DashboardError> {
+) -> Result<T> {
     let _saving = control.losses.saving.lock().await;
     let mut records = control.losses.records.borrow().clone();
     let result = edit(&mut records);

@@ -11,7 +11,7 @@ use routing::BackendAddr;
 use transfer::{KeyTransfer, TransferContext, TransferObserver, TransferRequest};
 
 use super::Control;
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::product::{Batch, Position, PrimaryState, Refusal, is_promoting, slot_set};
 
 /// The processes that were the primaries of some groups, and had their data. It cannot outlast the term of its leader.
@@ -32,7 +32,7 @@ impl Control {
     pub(crate) async fn check_primaries(
         &self,
         groups: impl IntoIterator<Item = u16>,
-    ) -> Result<CheckedPrimaries<'_>, DashboardError> {
+    ) -> Result<CheckedPrimaries<'_>> {
         let mut by_group = BTreeMap::new();
         for group in groups.into_iter().filter(|group| *group != 0) {
             by_group
@@ -135,7 +135,7 @@ impl CheckedPrimaries<'_> {
     }
 
     /// Asks the servers again, and fails unless they have been the primaries all the time (INVARIANT M-10).
-    pub(crate) async fn confirm(&self) -> Result<(), DashboardError> {
+    pub(crate) async fn confirm(&self) -> Result<()> {
         #[cfg(feature = "sim")]
         if crate::sim::has_defect(crate::sim::Defect::UnconfirmedProcess) {
             return Ok(());

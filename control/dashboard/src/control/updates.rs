@@ -22,7 +22,7 @@ use tokio::time::timeout;
 
 use super::{Control, hanging};
 use crate::clients::proxies::Patience;
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::product::ProductChange;
 
 /// The timeout for locking slots. Clients of the other proxies wait for so long if one proxy hangs.
@@ -56,7 +56,7 @@ impl Control {
         new: &[ProductChange],
         old: &[ProductChange],
         cut_off_after: Option<Duration>,
-    ) -> Result<(), DashboardError> {
+    ) -> Result<()> {
         self.check_current()?;
         self.apply(new);
         let (patience, lease_limit) = match cut_off_after {
@@ -78,17 +78,17 @@ impl Control {
     }
 
     /// Sends the current state of some slots to all proxies.
-    pub(crate) async fn fill(&self, slots: &[u16]) -> Result<(), DashboardError> {
+    pub(crate) async fn fill(&self, slots: &[u16]) -> Result<()> {
         self.fill_within(slots, FILL, Duration::ZERO).await
     }
 
     /// The same for the slots of a group.
-    pub(crate) async fn fill_group(&self, group: u16) -> Result<(), DashboardError> {
+    pub(crate) async fn fill_group(&self, group: u16) -> Result<()> {
         self.fill(&self.slots_of_group(group)).await
     }
 
     /// Sends what belongs to every update, without any slot: the rules, the in-sync sets, and what clients may do.
-    pub(crate) async fn send_settings(&self) -> Result<(), DashboardError> {
+    pub(crate) async fn send_settings(&self) -> Result<()> {
         self.fill(&[]).await
     }
 
@@ -99,7 +99,7 @@ impl Control {
         slots: &[u16],
         patience: Patience,
         lease_limit: Duration,
-    ) -> Result<(), DashboardError> {
+    ) -> Result<()> {
         if !self.standing.is_current() {
             return self.check_current();
         }

@@ -8,7 +8,7 @@ use routing::placement::RuleEdit;
 use self::record::Record;
 use crate::control::Control;
 use crate::control::guard::{self, Consent};
-use crate::error::DashboardError;
+use crate::error::Result;
 use crate::operations::members;
 use crate::operations::migrations::Migrations;
 use crate::operations::{
@@ -24,7 +24,7 @@ pub(crate) async fn execute_and_note(
     order: Order,
     user: &str,
     consent: Consent,
-) -> Result<OrderResult, DashboardError> {
+) -> Result<OrderResult> {
     order.check_form()?;
     let record = Record::begin(control, &operations.migrations, &order);
     let executed = Box::pin(async {
@@ -46,7 +46,7 @@ async fn execute(
     operations: &Operations,
     order: Order,
     consent: Consent,
-) -> Result<OrderResult, DashboardError> {
+) -> Result<OrderResult> {
     let Operations { migrations, members, rule_turn, .. } = operations;
     members::check_order(control, &order)?;
     match order {
@@ -88,7 +88,7 @@ async fn execute_on_groups(
     migrations: &Migrations,
     order: Order,
     consent: Consent,
-) -> Result<OrderResult, DashboardError> {
+) -> Result<OrderResult> {
     match order {
         Order::CreateGroup { group } => {
             control.change_one(|product| product.create_group(group)).await?;

@@ -13,7 +13,7 @@ use crate::clients::proxies::leases::{LeaseSource, Leases};
 use crate::clients::store::{Document, Found, Store};
 use crate::control::guard::Consent;
 use crate::control::{Control, histories};
-use crate::error::DashboardError;
+use crate::error::Result;
 use crate::events::Events;
 use crate::leader::health::Health;
 use crate::leader::overview::ProductOverview;
@@ -146,7 +146,7 @@ impl Leader {
         order: Order,
         user: &str,
         consent: Consent,
-    ) -> Result<OrderResult, DashboardError> {
+    ) -> Result<OrderResult> {
         match order {
             Order::Drill { group } => {
                 self.health.refresh(&self.control).await;

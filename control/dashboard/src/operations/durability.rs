@@ -9,7 +9,7 @@ use routing::durability::DurabilityMode;
 use tokio::time::timeout;
 
 use crate::control::Control;
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::order::OrderResult;
 use crate::product::fitness::Severity;
 use crate::product::{Product, ProductChange, Refusal};
@@ -33,10 +33,7 @@ pub(crate) fn check_proxy(
 }
 
 /// `strict` begins as `on`, so that no write is refused while the replicas join.
-pub(crate) async fn set(
-    control: &Control,
-    mode: DurabilityMode,
-) -> Result<OrderResult, DashboardError> {
+pub(crate) async fn set(control: &Control, mode: DurabilityMode) -> Result<OrderResult> {
     let store = async |mode| {
         control
             .change_one(|product| {
@@ -77,7 +74,7 @@ pub(crate) async fn set(
     }))
 }
 
-async fn check_product(control: &Control) -> Result<(), DashboardError> {
+async fn check_product(control: &Control) -> Result<()> {
     if control.settings.failover.mode != FailoverMode::On {
         return Err(Refusal::new(
             "durable writes need `failover = \"on\"`, because a replica must take over from a primary that restarts",

@@ -6,14 +6,11 @@ use coordinator::codis3::SyncState;
 
 use crate::control::guard::{self, Consent, copies};
 use crate::control::{Control, all_slots, strict};
-use crate::error::DashboardError;
+use crate::error::Result;
 use crate::operations::{new_servers, roles};
 use crate::product::{Refusal, plan_import};
 
-pub(crate) async fn cancel_synchronization(
-    control: &Control,
-    addr: &str,
-) -> Result<(), DashboardError> {
+pub(crate) async fn cancel_synchronization(control: &Control, addr: &str) -> Result<()> {
     let unknown = || Refusal::new(format!("no group has the server {addr}"));
     control
         .change_one(|product| product.set_sync_state(addr, SyncState::Nothing).ok_or_else(unknown))
@@ -26,7 +23,7 @@ pub(crate) async fn add_replica(
     addr: &str,
     datacenter: &str,
     consent: Consent,
-) -> Result<(), DashboardError> {
+) -> Result<()> {
     new_servers::check(control, addr).await?;
     control.read(|product| product.add_server(group, addr, datacenter))?;
     roles::check_replica(control, group, addr, consent).await?;
@@ -39,7 +36,7 @@ pub(crate) async fn remove_server(
     group: u16,
     addr: &str,
     consent: Consent,
-) -> Result<(), DashboardError> {
+) -> Result<()> {
     control.read(|product| product.remove_server(group, addr))?;
     strict::check_spare(control, group, addr).await?;
     guard::check(consent, copies::risk_of_server(control, group, addr).await)?;
@@ -47,7 +44,7 @@ pub(crate) async fn remove_server(
     resend_group(control, group).await
 }
 
-pub(crate) async fn resend_all(control: &Control) -> Result<(), DashboardError> {
+pub(crate) async fn resend_all(control: &Control) -> Result<()> {
     let groups: Vec<u16> = control.read(|product| product.groups().map(|one| one.id).collect());
     control.fill(&all_slots()).await?;
     for group in groups {
@@ -60,7 +57,7 @@ pub(crate) async fn import(
     control: &Control,
     groups: &[(u16, Vec<String>)],
     slots: &[(u16, u16)],
-) -> Result<(), DashboardError> {
+) -> Result<()> {
     if !control.read(|product| product.placement().is_empty()) {
         return Err(Refusal::new("the keys of the old product do not lie where the placement rules say: remove the rules first").into());
     }
@@ -72,14 +69,14 @@ pub(crate) async fn import(
     control.fill(&all_slots()).await
 }
 
-pub(crate) async fn resend_group(control: &Control, group: u16) -> Result<(), DashboardError> {
+pub(crate) async fn resend_group(control: &Control, group: u16) -> Result<()> {
     control.read(|product| product.existing_group(group).map(drop))?;
     control.fill_group(group).await?;
     set_in_sync(control, group).await
 }
 
 /// Notes that all proxies have the current version of a group.
-async fn set_in_sync(control: &Control, group: u16) -> Result<(), DashboardError> {
+async fn set_in_sync(control: &Control, group: u16) -> Result<()> {
     control.change_if(|product| product.set_out_of_sync(group, false)).await.map(drop)
 }
 
@@ -88,7 +85,7 @@ pub(crate) async fn set_replica_reads(
     group: Option<u16>,
     addr: Option<&str>,
     is_enabled: bool,
-) -> Result<(), DashboardError> {
+) -> Result<()> {
     let all = || control.read(|product| product.groups().map(|group| group.id).collect());
     let groups: BTreeSet<u16> = group.map_or_else(all, |group| BTreeSet::from([group]));
     for group in groups {

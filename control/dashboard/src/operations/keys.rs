@@ -16,7 +16,7 @@ use super::Operations;
 use crate::control::Control;
 use crate::control::guard::Consent;
 use crate::control::primaries::CheckedPrimaries;
-use crate::error::DashboardError;
+use crate::error::Result;
 use crate::order::{Order, OrderResult};
 use crate::product::{LATER, Operation, Product, Refusal, slot_set};
 
@@ -25,7 +25,7 @@ pub(crate) async fn execute(
     Operations { backups, imports, .. }: &Operations,
     order: &Order,
     consent: Consent,
-) -> Option<Result<OrderResult, DashboardError>> {
+) -> Option<Result<OrderResult>> {
     Some(match order {
         Order::ReserveKeys { id, is_load } => backups.reserve(id, *is_load).await,
         Order::MarkKeys { id } => backups.mark(id).await,
@@ -64,7 +64,7 @@ struct CheckedLayout<'c> {
 }
 
 impl<'c> CheckedLayout<'c> {
-    async fn of(control: &'c Control) -> Result<Self, DashboardError> {
+    async fn of(control: &'c Control) -> Result<Self> {
         control.check_current()?;
         let layout = control.read(|product| layout_of(control, product))?;
         let primaries = control.check_primaries(layout.groups.iter().map(|group| group.id)).await?;

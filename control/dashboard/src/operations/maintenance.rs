@@ -17,7 +17,7 @@ use crate::clients::store::Document;
 use crate::control::guard::Consent;
 use crate::control::notes::Maintained;
 use crate::control::{Control, histories, strict};
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::events::now;
 use crate::operations::{groups, promotions};
 use crate::order::OrderResult;
@@ -33,7 +33,7 @@ const RESTORE_SECONDS: u64 = 3600;
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Takes a server out of use. Returns what the operator can do now.
-pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String, DashboardError> {
+pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String> {
     let group = control.read(|product| product.group_of_server(addr).cloned());
     let group = group.ok_or_else(|| Refusal::new(format!("no group has the server {addr}")))?;
     strict::check_spare(control, group.id, addr).await?;
@@ -107,7 +107,7 @@ pub(crate) async fn expect_restore(
     control: &Control,
     group: u16,
     is_expected: bool,
-) -> Result<OrderResult, DashboardError> {
+) -> Result<OrderResult> {
     let addr = control.primary(group);
     let addr = addr.ok_or_else(|| Refusal::new(format!("group {group} has no server")))?;
     if !is_expected {
@@ -145,12 +145,7 @@ fn other_in_maintenance(control: &Control, group: &Group, addr: &str) -> Option<
 }
 
 /// Waits until an old primary follows the new one, unless it is too old for that.
-async fn wait_for_role(
-    control: &Control,
-    group: u16,
-    addr: &str,
-    deadline: Instant,
-) -> Result<(), DashboardError> {
+async fn wait_for_role(control: &Control, group: u16, addr: &str, deadline: Instant) -> Result<()> {
     let is_settled = |(one, verdict): &(String, ReplicaState)| {
         one == addr
             && matches!(
@@ -191,11 +186,7 @@ pub(crate) async fn run(control: Rc<Control>) {
     }
 }
 
-async fn use_again(
-    control: &Control,
-    addr: &str,
-    server: &Maintained,
-) -> Result<(), DashboardError> {
+async fn use_again(control: &Control, addr: &str, server: &Maintained) -> Result<()> {
     let Some(group) = control.read(|product| product.group_of_server(addr).cloned()) else {
         return Ok(());
     };

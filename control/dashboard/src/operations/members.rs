@@ -32,7 +32,7 @@ use self::joining::add_proxy;
 use crate::clients::observer::Observations;
 use crate::control::guard::Consent;
 use crate::control::{Control, codis_proxies};
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::operations::sentinels;
 use crate::order::{Order, OrderResult};
 use crate::problem::{Problem, Remedy};
@@ -196,7 +196,7 @@ fn reported_problems(addr: &str, stats: &Stats) -> Vec<Problem> {
 }
 
 /// Refuses an order while the dashboard is outdated, unless it may end that, or reports a newer proxy.
-pub(crate) fn check_order(control: &Control, order: &Order) -> Result<(), DashboardError> {
+pub(crate) fn check_order(control: &Control, order: &Order) -> Result<()> {
     match order {
         Order::Recover { .. } | Order::Restore { .. } | Order::AddProxy { .. } => Ok(()),
         _ => control.check_current(),
@@ -208,7 +208,7 @@ pub(crate) async fn execute(
     members: &Members,
     order: Order,
     consent: Consent,
-) -> Result<OrderResult, DashboardError> {
+) -> Result<OrderResult> {
     let control = &members.control;
     match order {
         Order::AddProxy { addr, is_new } => {
@@ -257,7 +257,7 @@ async fn bring_online(members: &Members, proxy: &Proxy) -> Result<(), String> {
     control.proxies.set_sentinels(proxy, &sentinels).await.map_err(failed)
 }
 
-async fn drain_proxy(control: &Control, token: &str) -> Result<(), DashboardError> {
+async fn drain_proxy(control: &Control, token: &str) -> Result<()> {
     let proxy = known_proxy(control, token)?;
     control.proxies.drain(&proxy).await.map_err(|error| {
         DashboardError::Proxies(format!(
@@ -268,11 +268,7 @@ async fn drain_proxy(control: &Control, token: &str) -> Result<(), DashboardErro
 }
 
 /// Stops a proxy and removes it from the product.
-async fn remove_proxy(
-    members: &Members,
-    token: &str,
-    is_forced: bool,
-) -> Result<(), DashboardError> {
+async fn remove_proxy(members: &Members, token: &str, is_forced: bool) -> Result<()> {
     let control = &members.control;
     let proxy = known_proxy(control, token)?;
     let _membership = members.departed.membership(token).lock_owned().await;

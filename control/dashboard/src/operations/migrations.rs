@@ -51,7 +51,7 @@ pub use self::running::BatchProgress;
 use self::running::Running;
 use crate::clients::store::Document;
 use crate::control::Control;
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::product::{Batch, batch_with_source_user, slot_set};
 
 /// The delay after an error.
@@ -140,7 +140,7 @@ impl Migrations {
     }
 
     /// Stores what the next leader relies on.
-    pub(crate) async fn store(&self) -> Result<(), DashboardError> {
+    pub(crate) async fn store(&self) -> Result<()> {
         self.control.store_document(Document::Migrations, &self.stored()).await
     }
 

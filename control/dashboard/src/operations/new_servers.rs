@@ -16,7 +16,7 @@ use transfer::KeyCount;
 
 use crate::control::guard::{self, Consent};
 use crate::control::{Control, slots_of};
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::product::fitness::Severity;
 use crate::product::{Product, ProductChange, Refusal, key_count};
 
@@ -24,7 +24,7 @@ use crate::product::{Product, ProductChange, Refusal, key_count};
 const CHAIN_MAX: usize = 8;
 
 /// Checks that a server answers and can belong to a group.
-pub(crate) async fn check(control: &Control, addr: &str) -> Result<(), DashboardError> {
+pub(crate) async fn check(control: &Control, addr: &str) -> Result<()> {
     config::check_server(addr).map_err(|error| Refusal::new(error.to_string()))?;
 
     // A `codis-proxy` answers INFO like one of its servers.
@@ -61,10 +61,7 @@ async fn run_id(control: &Control, addr: &str) -> Option<String> {
 }
 
 /// The primary of a server, with the replicas that belong to the group: those of a primary, or the chain up from a replica.
-async fn find_group(
-    control: &Control,
-    addr: &str,
-) -> Result<(String, Vec<String>), DashboardError> {
+async fn find_group(control: &Control, addr: &str) -> Result<(String, Vec<String>)> {
     let (mut current, mut chain) = (addr.to_owned(), Vec::new());
     while chain.len() < CHAIN_MAX && !chain.contains(&current) {
         check(control, &current).await.map_err(|error| match chain.last() {
@@ -88,11 +85,7 @@ async fn find_group(
 }
 
 /// Creates a group for each primary, with its replicas.
-pub(crate) async fn add(
-    control: &Control,
-    addrs: &[String],
-    consent: Consent,
-) -> Result<(), DashboardError> {
+pub(crate) async fn add(control: &Control, addrs: &[String], consent: Consent) -> Result<()> {
     if addrs.is_empty() {
         return Err(Refusal::new("there are no addresses: enter at least one server").into());
     }

@@ -18,7 +18,7 @@ use transfer::{AwaitedReplicas, ProxyReports, RuleChange, Side, SlotPrimaries, u
 use crate::clients::store::Document;
 use crate::control::guard::{self, Consent};
 use crate::control::{Control, all_slots};
-use crate::error::DashboardError;
+use crate::error::Result;
 use crate::order::OrderResult;
 use crate::product::{Operation, Product, ProductChange, Refusal};
 
@@ -94,7 +94,7 @@ pub(crate) async fn change(
     turn: &RuleTurn,
     edit: &RuleEdit,
     consent: Option<Consent>,
-) -> Result<OrderResult, DashboardError> {
+) -> Result<OrderResult> {
     let busy = |_| Refusal::new("the rules are being changed: try again");
     let turn = consent.map(|_| turn.try_lock()).transpose().map_err(busy)?;
     if turn.is_some() {
@@ -179,7 +179,7 @@ fn primaries(product: &Product) -> SlotPrimaries {
 }
 
 /// Suggests rules for the clients of all proxies.
-pub(crate) async fn advise(control: &Control) -> Result<OrderResult, DashboardError> {
+pub(crate) async fn advise(control: &Control) -> Result<OrderResult> {
     let reports = reports(control).await?;
     let (rules, primaries) =
         control.read(|product| (product.placement().rules.clone(), primaries(product)));

@@ -27,7 +27,7 @@ use self::heirs::heir;
 use crate::clients::servers::NewRole;
 use crate::control::guard::Consent;
 use crate::control::{Control, histories, losses, strict};
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::operations::migrations::arrivals::{end_arrivals, end_departures};
 use crate::operations::migrations::source_users;
 use crate::operations::sentinels;
@@ -107,7 +107,7 @@ pub(crate) async fn promote_planned(
     group: u16,
     replica: &str,
     consent: Consent,
-) -> Result<(), DashboardError> {
+) -> Result<()> {
     if control.maintained.borrow().contains_key(replica) {
         let text = format!("{replica} is in maintenance and may be stopped: restart it first");
         return Err(Refusal::new(text).into());
@@ -127,7 +127,7 @@ pub(crate) async fn promote(
     group: u16,
     replica: &str,
     cause: Cause,
-) -> Result<Promoted, DashboardError> {
+) -> Result<Promoted> {
     control.change_one(|product| begin_promotion(product, group, replica, cause)).await?;
     let promoting = Promoting::note(control, group);
     let promoted = match begin(control, group, replica, cause).await {
@@ -152,7 +152,7 @@ async fn update_proxies(control: &Control, group: u16) {
 }
 
 /// Completes a promotion. If the replica does not accept its role, the old primary stays.
-async fn finish(control: &Control, group: u16) -> Result<(), DashboardError> {
+async fn finish(control: &Control, group: u16) -> Result<()> {
     let completed = complete(control, group).await;
     match completed {
         Err(error) if state_of(control, group) == PromotingState::Prepared => {
@@ -164,7 +164,7 @@ async fn finish(control: &Control, group: u16) -> Result<(), DashboardError> {
 
 /// The old primary stays. The replica may still become a primary when it answers again. No proxy uses it, and it follows
 /// then.
-async fn give_back(control: &Control, group: u16) -> Result<(), DashboardError> {
+async fn give_back(control: &Control, group: u16) -> Result<()> {
     let old = control.primary(group).unwrap_or_default();
     let accepted = control.histories.of(group).run_id;
     let is_parked = |state: &ServerState| state.run_id == accepted && state.follows(PARKED);
@@ -181,7 +181,7 @@ fn promoted_replica(control: &Control, group: u16) -> String {
     place.and_then(|place| control.servers_of(group).into_iter().nth(place)).unwrap_or_default()
 }
 
-async fn abort(control: &Control, group: u16) -> Result<(), DashboardError> {
+async fn abort(control: &Control, group: u16) -> Result<()> {
     control.change_if(|product| abort_promotion(product, group)).await.map(drop)
 }
 
@@ -225,7 +225,7 @@ async fn finish_promotion(control: &Control, group: u16, promoting: Promoting<'_
 }
 
 /// The earlier leader has changed the role of the replica already, or has not waited for it.
-async fn finish_prepared(control: &Control, group: u16) -> Result<(), DashboardError> {
+async fn finish_prepared(control: &Control, group: u16) -> Result<()> {
     let replica = promoted_replica(control, group);
     let role = control.servers.role(&replica).await;
     // INVARIANT F-8.
@@ -239,12 +239,7 @@ async fn finish_prepared(control: &Control, group: u16) -> Result<(), DashboardE
 }
 
 /// Holds the requests of the group and waits for the replica. Afterwards the promotion cannot be undone.
-async fn begin(
-    control: &Control,
-    group: u16,
-    replica: &str,
-    cause: Cause,
-) -> Result<Promoted, DashboardError> {
+async fn begin(control: &Control, group: u16, replica: &str, cause: Cause) -> Result<Promoted> {
     let old = control.primary(group).unwrap_or_default();
     let is_alive = cause == Cause::Planned;
     if is_alive {
@@ -293,7 +288,7 @@ async fn has_returned(control: &Control, group: u16, old: &str) -> bool {
 }
 
 /// Makes a replica a primary, if it still is the server that was chosen. After a late reply, its role decides.
-async fn make_primary(control: &Control, group: u16, new: &str) -> Result<(), DashboardError> {
+async fn make_primary(control: &Control, group: u16, new: &str) -> Result<()> {
     let heir = control.histories.of(group).heir.filter(|heir| heir.addr == new);
     let is_heir = |state: &ServerState| heir.as_ref().is_none_or(|heir| heir.is_unchanged(state));
     let Err(error) = control.servers.set_role(new, NewRole::Primary, is_heir).await else {
@@ -310,7 +305,7 @@ async fn catch_up(
     group: u16,
     replica: &str,
     is_alive: bool,
-) -> Result<Promoted, DashboardError> {
+) -> Result<Promoted> {
     let old = control.primary(group).unwrap_or_default();
     end_arrivals(control, group).await?;
     if !is_alive && !has_returned(control, group, &old).await {
@@ -379,7 +374,7 @@ fn check_keys(control: &Control, group: u16) -> Result<(), Refusal> {
 }
 
 /// Changes the roles, and sends the requests of the group to its new primary.
-async fn complete(control: &Control, group: u16) -> Result<(), DashboardError> {
+async fn complete(control: &Control, group: u16) -> Result<()> {
     if state_of(control, group) == PromotingState::Prepared {
         let new = promoted_replica(control, group);
         make_primary(control, group, &new).await?;

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 pub(crate) use self::requests::{check_replica, promote, release, request, synchronize};
 use crate::clients::servers::NewRole;
 use crate::control::{Control, histories, losses};
-use crate::error::DashboardError;
+use crate::error::Result;
 use crate::operations::failover::Failover;
 use crate::product::{Cause, Comparison, Product, RoleStep, ServerState};
 
@@ -156,7 +156,7 @@ impl Roles {
     }
 
     /// Takes the steps of a group.
-    async fn reconcile(&self, id: u16) -> Result<(), DashboardError> {
+    async fn reconcile(&self, id: u16) -> Result<()> {
         let control = &self.control;
         let due = || {
             let compared =
@@ -186,7 +186,7 @@ impl Roles {
         Ok(())
     }
 
-    async fn take(&self, id: u16, step: &RoleStep) -> Result<(), DashboardError> {
+    async fn take(&self, id: u16, step: &RoleStep) -> Result<()> {
         let control = &self.control;
         let primary = control.primary(id).unwrap_or_default();
         match step {
@@ -272,12 +272,7 @@ fn note(control: &Rc<Control>, id: u16, action: Option<String>) {
 }
 
 /// Stores whether a server has the data of its primary, and updates the proxies if it serves reads.
-async fn mark(
-    control: &Rc<Control>,
-    id: u16,
-    addr: &str,
-    state: SyncState,
-) -> Result<(), DashboardError> {
+async fn mark(control: &Rc<Control>, id: u16, addr: &str, state: SyncState) -> Result<()> {
     let primary = control.primary(id);
     let marked = |product: &Product| {
         let is_idle =

@@ -32,7 +32,7 @@ use crate::clients::sentinels::{SentinelState, Wanted, resolve};
 use crate::clients::servers::Observed;
 use crate::control::Control;
 use crate::control::notes::Configured;
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::events::now;
 use crate::operations::new_servers::known_as;
 use crate::product::{Product, ProductChange, Refusal, switch_primary};
@@ -139,7 +139,7 @@ async fn follow_majority(control: &Control, states: &States, sentinels: usize) {
 }
 
 /// Takes over the primaries to which a proxy has switched.
-pub(crate) async fn follow_proxy(control: &Control, stats: &Stats) -> Result<(), DashboardError> {
+pub(crate) async fn follow_proxy(control: &Control, stats: &Stats) -> Result<()> {
     if !stats.sentinels.switched || control.read(|product| product.sentinels().servers.is_empty()) {
         return Ok(());
     }
@@ -151,7 +151,7 @@ pub(crate) async fn follow_proxy(control: &Control, stats: &Stats) -> Result<(),
 }
 
 /// Makes the server that the Sentinels have promoted the primary of its group.
-async fn follow(control: &Control, group: u16, named: &str) -> Result<(), DashboardError> {
+async fn follow(control: &Control, group: u16, named: &str) -> Result<()> {
     let known = control.read(|product| product.group(group).cloned()).unwrap_or_default();
     let Some(primary) = known.servers.first() else { return Ok(()) };
     if is_same(&primary.addr, named).await {
@@ -227,7 +227,7 @@ async fn wanted(control: &Control, states: &States) -> (Wanted, Vec<String>) {
 }
 
 /// Lets all Sentinels monitor all groups, also those that were configured before, and sends them to all proxies.
-pub(crate) async fn configure_all(control: &Control) -> Result<(), DashboardError> {
+pub(crate) async fn configure_all(control: &Control) -> Result<()> {
     control.sentinels.turn.lock().await.finished.clear();
     let configured = configure(control).await;
     control.sentinels.error.replace(configured.as_ref().err().map(ToString::to_string));
@@ -235,7 +235,7 @@ pub(crate) async fn configure_all(control: &Control) -> Result<(), DashboardErro
 }
 
 /// The same for Sentinels and proxies that need it.
-async fn configure(control: &Control) -> Result<(), DashboardError> {
+async fn configure(control: &Control) -> Result<()> {
     let mut done = control.sentinels.turn.lock().await;
     let sentinels = control.read(|product| product.sentinels().servers.clone());
     let proxies = control.all_proxies();
@@ -275,7 +275,7 @@ async fn configure(control: &Control) -> Result<(), DashboardError> {
 }
 
 /// Adds Sentinels to the product. They are configured in the next round.
-pub(crate) async fn add(control: &Control, addrs: &[String]) -> Result<(), DashboardError> {
+pub(crate) async fn add(control: &Control, addrs: &[String]) -> Result<()> {
     let mut servers = control.read(|product| product.sentinels().servers.clone());
     for addr in addrs {
         config::check_server(addr).map_err(|error| Refusal::new(error.to_string()))?;
@@ -305,11 +305,7 @@ pub(crate) async fn add(control: &Control, addrs: &[String]) -> Result<(), Dashb
 }
 
 /// Removes a Sentinel, which monitors the product no longer. With `is_forced`, also if it does not answer.
-pub(crate) async fn remove(
-    control: &Control,
-    addr: &str,
-    is_forced: bool,
-) -> Result<(), DashboardError> {
+pub(crate) async fn remove(control: &Control, addr: &str, is_forced: bool) -> Result<()> {
     let _turn = control.sentinels.turn.lock().await;
     let unknown = || Refusal::new(format!("the Sentinel {addr} is not known"));
     if !control.read(|product| product.sentinels().servers.iter().any(|known| known == addr)) {
@@ -338,7 +334,7 @@ pub(crate) async fn remove(
 
 /// Ends the monitoring of a group before the dashboard replaces its primary. Otherwise the Sentinels would restore the
 /// old one.
-pub(crate) async fn release(control: &Control, group: u16) -> Result<(), DashboardError> {
+pub(crate) async fn release(control: &Control, group: u16) -> Result<()> {
     let sentinels = control.read(|product| product.sentinels().servers.clone());
     if sentinels.is_empty() {
         return Ok(());

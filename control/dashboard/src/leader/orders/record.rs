@@ -7,7 +7,7 @@ use coordinator::codis3::{ActionState, Group, Slot, SyncState};
 use slog::info;
 
 use crate::control::Control;
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::operations::migrations::Migrations;
 use crate::order::{Order, OrderResult};
 use crate::product::{Product, route_text, slots_text};
@@ -57,7 +57,7 @@ impl Record {
         self,
         control: &Control,
         user: &str,
-        done: &Result<OrderResult, DashboardError>,
+        done: &Result<OrderResult>,
         risks: &[String],
     ) {
         let mut text = self.action(done.as_ref().ok());

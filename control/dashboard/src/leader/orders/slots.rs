@@ -2,7 +2,7 @@
 
 use crate::control::guard::{self, Consent};
 use crate::control::{all_slots, slots_of};
-use crate::error::DashboardError;
+use crate::error::Result;
 use crate::operations::migrations::{Migrations, requests, weights};
 use crate::order::{Order, OrderResult};
 use crate::product::{Product, Refusal, allow_eviction};
@@ -12,7 +12,7 @@ pub(super) async fn execute(
     migrations: &Migrations,
     order: Order,
     consent: Consent,
-) -> Result<OrderResult, DashboardError> {
+) -> Result<OrderResult> {
     let control = &migrations.control;
     let defaults = admin_api::moves::MoveOptions::default();
     let request = async |slots: &[(u16, u16)], allow| {
@@ -65,7 +65,7 @@ pub(super) async fn execute(
     Ok(OrderResult::Done)
 }
 
-async fn cancel(migrations: &Migrations, slots: &[u16]) -> Result<(), DashboardError> {
+async fn cancel(migrations: &Migrations, slots: &[u16]) -> Result<()> {
     let control = &migrations.control;
     control.read(|product| product.withdraw_migrations(slots))?;
     // A drain would request the migrations again.
@@ -79,11 +79,7 @@ async fn cancel(migrations: &Migrations, slots: &[u16]) -> Result<(), DashboardE
     Ok(())
 }
 
-async fn assign(
-    migrations: &Migrations,
-    slots: &[(u16, u16)],
-    consent: Consent,
-) -> Result<(), DashboardError> {
+async fn assign(migrations: &Migrations, slots: &[(u16, u16)], consent: Consent) -> Result<()> {
     let control = &migrations.control;
     let assigned = |product: &Product| {
         migrations.check_targets(slots)?;

@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use super::{Failover, obstacle_if_dead};
 use crate::control::{Control, codis_proxies, histories};
-use crate::error::DashboardError;
+use crate::error::Result;
 use crate::order::OrderResult;
 use crate::problem::Problem;
 use crate::product::{Candidate, Comparison, PrimaryState, Refusal};
@@ -28,7 +28,7 @@ impl Failover {
 
         group: u16,
         problems: impl FnOnce() -> Vec<Problem>,
-    ) -> Result<OrderResult, DashboardError> {
+    ) -> Result<OrderResult> {
         let control = &self.control;
         let known = control.read(|product| product.existing_group(group).cloned())?;
         let Some(primary) = known.servers.first().map(|server| server.addr.clone()) else {

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::{CheckedLayout, check_layout};
 use crate::clients::store::Document;
 use crate::control::Control;
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::events::now_ms;
 use crate::order::{KeysResult, OrderResult};
 use crate::product::{Activity, Operation, Refusal};
@@ -69,12 +69,7 @@ impl Backups {
         })
     }
 
-    pub(super) async fn reserve(
-        &self,
-
-        id: &str,
-        is_load: bool,
-    ) -> Result<OrderResult, DashboardError> {
+    pub(super) async fn reserve(&self, id: &str, is_load: bool) -> Result<OrderResult> {
         let control = &self.control;
         if id.len() > ID_BYTES_MAX {
             return Err(Refusal::new(format!("an id has at most {ID_BYTES_MAX} bytes")).into());
@@ -108,7 +103,7 @@ impl Backups {
     }
 
     /// INVARIANT D-15.
-    pub(super) async fn mark(&self, id: &str) -> Result<OrderResult, DashboardError> {
+    pub(super) async fn mark(&self, id: &str) -> Result<OrderResult> {
         let control = &self.control;
         let layout = self.layout(id)?;
 
@@ -131,7 +126,7 @@ impl Backups {
 
         id: &str,
         result: Option<KeysResult>,
-    ) -> Result<OrderResult, DashboardError> {
+    ) -> Result<OrderResult> {
         let control = &self.control;
         let ended = async {
             match result {

@@ -33,7 +33,7 @@ use super::{CheckedLayout, check_layout};
 use crate::clients::store::Document;
 use crate::control::Control;
 use crate::control::guard::{self, Consent};
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::order::OrderResult;
 use crate::order::source_url::SourceUrl;
 use crate::problem::Problem;
@@ -241,7 +241,7 @@ impl Imports {
         })
     }
 
-    async fn store(&self, record: ImportRecord) -> Result<(), DashboardError> {
+    async fn store(&self, record: ImportRecord) -> Result<()> {
         self.control.store_document(Document::Import, &record).await?;
         self.record.replace(record);
         Ok(())
@@ -255,12 +255,7 @@ impl Imports {
         turn
     }
 
-    pub(super) async fn start(
-        &self,
-
-        urls: &[SourceUrl],
-        consent: Consent,
-    ) -> Result<OrderResult, DashboardError> {
+    pub(super) async fn start(&self, urls: &[SourceUrl], consent: Consent) -> Result<OrderResult> {
         let control = &self.control;
         if urls.is_empty() || urls.len() > SOURCES_MAX {
             return Err(Refusal::new(format!("an import has 1 to {SOURCES_MAX} sources")).into());
@@ -326,7 +321,7 @@ impl Imports {
         mut record: ImportRecord,
         report: &ImportReport,
         consent: Consent,
-    ) -> Result<OrderResult, DashboardError> {
+    ) -> Result<OrderResult> {
         if record.addrs() != report.given {
             return Err(Refusal::new("another import runs: finish or cancel it first").into());
         }
@@ -362,11 +357,11 @@ impl Imports {
         Ok(OrderResult::Done)
     }
 
-    pub(super) fn verify(&self) -> Result<OrderResult, DashboardError> {
+    pub(super) fn verify(&self) -> Result<OrderResult> {
         Ok(OrderResult::Text(self.request(Task::Verify)?))
     }
 
-    pub(super) fn finish(&self) -> Result<OrderResult, DashboardError> {
+    pub(super) fn finish(&self) -> Result<OrderResult> {
         Ok(OrderResult::Text(self.request(Task::Finish { is_forced: false })?))
     }
 
@@ -389,7 +384,7 @@ impl Imports {
         Err(Refusal::new(obstacle))
     }
 
-    pub(super) async fn force(&self) -> Result<OrderResult, DashboardError> {
+    pub(super) async fn force(&self) -> Result<OrderResult> {
         let control = &self.control;
         if self.request(Task::Finish { is_forced: true }).is_ok() {
             let mut wishes = self.wishes.subscribe();
@@ -419,7 +414,7 @@ impl Imports {
         ))
     }
 
-    pub(super) async fn cancel(&self, consent: Consent) -> Result<OrderResult, DashboardError> {
+    pub(super) async fn cancel(&self, consent: Consent) -> Result<OrderResult> {
         let control = &self.control;
         let rest = match self.running()?.error {
             Some(error) => format!("They may be the only copy: {error}"),
@@ -440,11 +435,7 @@ impl Imports {
     }
 
     /// Also removes the passwords of the sources from the store.
-    async fn open(
-        &self,
-        checked: &CheckedLayout<'_>,
-        is_finished: bool,
-    ) -> Result<(), DashboardError> {
+    async fn open(&self, checked: &CheckedLayout<'_>, is_finished: bool) -> Result<()> {
         let control = &self.control;
         // INVARIANT D-14, D-16.
         let mut targets = checked.connect().await.map_err(of_server)?;
@@ -462,21 +453,21 @@ impl Imports {
     }
 }
 
-async fn check_empty(targets: &mut ImportTargets) -> Result<(), DashboardError> {
+async fn check_empty(targets: &mut ImportTargets) -> Result<()> {
     match targets.keys().await.map_err(of_server)? {
         0 => Ok(()),
         keys => Err(Refusal::new(format!("the product has {keys} keys, and an import needs an empty one. `keys load` adds the keys of RDB files")).into()),
     }
 }
 
-async fn set_access(control: &Control, access: ClientAccess) -> Result<(), DashboardError> {
+async fn set_access(control: &Control, access: ClientAccess) -> Result<()> {
     let change = ProductChange::Access(access);
     control.change_if(|product| (product.access() != access).then_some(change)).await?;
     control.send_settings().await
 }
 
 /// Returns when no client uses keys any more. The write to the store also checks the epoch.
-async fn close(control: &Control, layout: &KeyLayout) -> Result<(), DashboardError> {
+async fn close(control: &Control, layout: &KeyLayout) -> Result<()> {
     set_access(control, ClientAccess::Loading).await?;
     check_layout(control, layout)?;
     control.holding_all(async {}).await

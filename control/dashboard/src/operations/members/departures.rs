@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use super::{Members, add_proxy};
 use crate::clients::store::Document;
 use crate::control::guard::Consent;
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::product::{ProductChange, Refusal};
 
 const DEPARTED_MAX: usize = 64;
@@ -79,7 +79,7 @@ async fn add_returned(members: &Members) {
 }
 
 /// Executes the request of a proxy that stops.
-pub(super) async fn sign_off(members: &Members, addr: &str) -> Result<(), DashboardError> {
+pub(super) async fn sign_off(members: &Members, addr: &str) -> Result<()> {
     let control = &members.control;
     let proxies: Vec<Proxy> = control.read(|product| {
         product.proxies().into_iter().filter(|proxy| proxy.admin_addr == addr).cloned().collect()
@@ -103,11 +103,7 @@ pub(super) fn has_ended(stats: &Stats) -> bool {
 }
 
 /// Removes a proxy that has reported its end.
-pub(super) async fn remove(
-    members: &Members,
-    proxy: &Proxy,
-    stats: &Stats,
-) -> Result<(), DashboardError> {
+pub(super) async fn remove(members: &Members, proxy: &Proxy, stats: &Stats) -> Result<()> {
     let control = &members.control;
     let token = &proxy.token;
     let _membership = members.departed.membership(token).lock_owned().await;
@@ -134,17 +130,14 @@ pub(super) async fn remove(
 }
 
 /// Stops waiting for a proxy: it has returned, or an operator has removed it.
-pub(super) async fn forget(members: &Members, proxy: &Proxy) -> Result<(), DashboardError> {
+pub(super) async fn forget(members: &Members, proxy: &Proxy) -> Result<()> {
     update(members, |departed| {
         departed.retain(|other| other.admin_addr != proxy.admin_addr);
     })
     .await
 }
 
-async fn update(
-    members: &Members,
-    change: impl FnOnce(&mut Vec<Proxy>),
-) -> Result<(), DashboardError> {
+async fn update(members: &Members, change: impl FnOnce(&mut Vec<Proxy>)) -> Result<()> {
     let control = &members.control;
     let _saving = members.departed.saving.lock().await;
     let mut departed = members.departed.proxies.borrow().clone();

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::{Members, bring_online, departures, tables};
 use crate::control::guard::{self, Consent};
 use crate::control::{Control, ProxyTable, all_slots, codis_proxies, generation_of};
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::operations::{new_servers, placement};
 use crate::order::Order;
 use crate::problem::{Problem, Remedy};
@@ -70,7 +70,7 @@ pub(super) async fn add_proxy(
     addr: &str,
     is_new: bool,
     consent: Consent,
-) -> Result<(), DashboardError> {
+) -> Result<()> {
     let control = &members.control;
     config::check_connectable(addr).map_err(|error| Refusal::new(error.to_string()))?;
     let proxy = control.proxies.find(addr).await.map_err(DashboardError::Proxies)?;
@@ -130,11 +130,7 @@ pub(super) async fn add_proxy(
 }
 
 /// Refuses a proxy that lacks a feature which the product uses.
-async fn check_features(
-    control: &Control,
-    proxy: &Proxy,
-    stats: &Stats,
-) -> Result<(), DashboardError> {
+async fn check_features(control: &Control, proxy: &Proxy, stats: &Stats) -> Result<()> {
     codis_proxies::check_joining(control, proxy).await?;
     crate::operations::durability::check_proxy(
         proxy,
@@ -153,7 +149,7 @@ async fn brought_table(
     proxy: &Proxy,
     stats: &Stats,
     consent: Consent,
-) -> Result<Option<ProxyTable>, DashboardError> {
+) -> Result<Option<ProxyTable>> {
     let (is_known, has_slots) = control
         .read(|product| (product.proxy(&proxy.token).is_some(), product.has_assigned_slots()));
     // Earlier versions do not report where their slots come from.
@@ -206,10 +202,7 @@ async fn brought_table(
 }
 
 /// The groups for a table, after checking that this dashboard can use their primaries.
-async fn new_groups(
-    control: &Control,
-    table: &ProxyTable,
-) -> Result<BTreeMap<u16, Vec<String>>, DashboardError> {
+async fn new_groups(control: &Control, table: &ProxyTable) -> Result<BTreeMap<u16, Vec<String>>> {
     let groups = tables::groups_of(control, table, false).await?;
     for primary in groups.values().filter_map(|servers| servers.first()) {
         new_servers::check(control, primary).await.map_err(|error| {

@@ -18,7 +18,7 @@ use super::tables;
 use crate::control::guard::tables::KeyEvidence;
 use crate::control::guard::{self, Consent};
 use crate::control::{Control, ProxyTable, all_slots};
-use crate::error::DashboardError;
+use crate::error::Result;
 use crate::operations::placement::risk_of_rules;
 use crate::product::{Product, ProductChange, Refusal};
 
@@ -30,7 +30,7 @@ pub(super) async fn recover(
     control: &Control,
     keeps_product: bool,
     consent: Consent,
-) -> Result<String, DashboardError> {
+) -> Result<String> {
     if control.newer_proxies().is_empty() {
         return Err(Refusal::new("no proxy has newer slots than this dashboard").into());
     }
@@ -72,7 +72,7 @@ pub(super) async fn restore(
     backup: Backup,
     by_keys: bool,
     consent: Consent,
-) -> Result<String, DashboardError> {
+) -> Result<String> {
     let mut new = backup.product(&control.settings.model.product_name)?;
     let all = read_tables(control, backup.proxies).await;
     // A proxy that serves clients knows better than the keys.
@@ -109,7 +109,7 @@ async fn check_keys(
     product: &mut Product,
     by_keys: bool,
     consent: Consent,
-) -> Result<String, DashboardError> {
+) -> Result<String> {
     let evidence = KeyEvidence::of(control, product).await;
     let (text, mut risks) = (evidence.text(), evidence.doubts);
     if !by_keys && !text.is_empty() {
@@ -155,7 +155,7 @@ async fn confirm_loss(
     proxies: impl Iterator<Item = &ProxyTable>,
     (new, rules): (&[SlotForm], &RuleSet),
     consent: Consent,
-) -> Result<(), DashboardError> {
+) -> Result<()> {
     for table in proxies {
         if let Some(loss) = tables::hidden_keys(control, &table.slots, new).await {
             let addr = &table.proxy.admin_addr;
@@ -178,7 +178,7 @@ async fn replace(
     generation: Option<Generation>,
     text: &str,
     plan: impl FnOnce(&Product) -> Result<Vec<ProductChange>, Refusal>,
-) -> Result<String, DashboardError> {
+) -> Result<String> {
     let accepted: Vec<_> = proxies.iter().map(|table| table.generation).chain(generation).collect();
     let with_proxies = |product: &Product| {
         let (mut changes, mut copy) = (plan(product)?, product.clone());

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::control::Control;
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::product::sources_of;
 
 /// How long a source that fails is asked again. Its replica may take over meanwhile.
@@ -22,7 +22,7 @@ const SOURCE_PAUSE: Duration = Duration::from_millis(100);
 /// the group promotes a replica.
 ///
 /// INVARIANT D-6.
-pub(crate) async fn end_arrivals(control: &Control, target: u16) -> Result<(), DashboardError> {
+pub(crate) async fn end_arrivals(control: &Control, target: u16) -> Result<()> {
     #[cfg(feature = "sim")]
     if crate::sim::has_defect(crate::sim::Defect::UnawaitedSource) {
         return Ok(());
@@ -37,7 +37,7 @@ pub(crate) async fn end_arrivals(control: &Control, target: u16) -> Result<(), D
 /// Ends the transfers from a primary that has answered again during its failover, so that its offset is final.
 ///
 /// INVARIANT D-6.
-pub(crate) async fn end_departures(control: &Control, source: u16) -> Result<(), DashboardError> {
+pub(crate) async fn end_departures(control: &Control, source: u16) -> Result<()> {
     #[cfg(feature = "sim")]
     if crate::sim::has_defect(crate::sim::Defect::ContinuedDepartures) {
         return Ok(());
@@ -53,7 +53,7 @@ pub(crate) async fn end_departures(control: &Control, source: u16) -> Result<(),
 }
 
 /// Waits for the current primary of a source. What its old primary deletes does not matter.
-async fn fence_source(control: &Control, source: u16, target: u16) -> Result<(), DashboardError> {
+async fn fence_source(control: &Control, source: u16, target: u16) -> Result<()> {
     let (context, deadline) =
         (control.context_between(source, target), Instant::now() + SOURCE_PATIENCE);
     let current = || control.primary_addr(source);

@@ -7,7 +7,7 @@ use transfer::{KeyTransfer, StrayAdvice, TransferError, check_clients};
 use super::requests::ask_readiness;
 use super::source_users;
 use crate::control::{Control, codis_proxies};
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::product::{Batch, BatchMethod, key_count};
 
 /// Checks the servers of a pending batch, and chooses how its keys move.
@@ -45,7 +45,7 @@ pub(super) async fn check_fallback(
     control: &Control,
     batch: &Batch,
     transfer: &KeyTransfer,
-) -> Result<(), DashboardError> {
+) -> Result<()> {
     let Some(refusal) = transfer.copy_refusal() else { return Ok(()) };
     let allows_scripts = |slot: &u16| {
         control.read(|product| product.slot(*slot).is_ok_and(|slot| slot.action.allows_scripts))

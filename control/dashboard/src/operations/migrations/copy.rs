@@ -16,7 +16,7 @@ use super::{Migrations, of_server, slot_set};
 use crate::clients::store::Document;
 use crate::control::Control;
 use crate::control::primaries::CheckedPrimaries;
-use crate::error::DashboardError;
+use crate::error::Result;
 use crate::product::copies::{can_begin, leftovers_in, pending_batches, switched, with_copy};
 use crate::product::{Batch, Product};
 
@@ -40,12 +40,7 @@ pub(super) enum Copied {
 
 impl Migrations {
     /// Copies the slots of a pending batch, and all others of its source.
-    pub(super) async fn copy(
-        &self,
-
-        batch: &Batch,
-        running: &Rc<Running>,
-    ) -> Result<Copied, DashboardError> {
+    pub(super) async fn copy(&self, batch: &Batch, running: &Rc<Running>) -> Result<Copied> {
         let control = &self.control;
         let mut batches = control.read(|product| pending_batches(product, batch));
         let Some(all) = batches.extract_if(.., |one| one.target == batch.target).next() else {
@@ -82,12 +77,7 @@ impl Migrations {
         Ok(Copied::Failed)
     }
 
-    async fn choose<'c>(
-        &'c self,
-
-        batch: Batch,
-        running: &Rc<Running>,
-    ) -> Result<CopyPart<'c>, DashboardError> {
+    async fn choose<'c>(&'c self, batch: Batch, running: &Rc<Running>) -> Result<CopyPart<'c>> {
         let primaries = self.control.check_primaries([batch.source, batch.target]).await?;
         let transfer = self
             .transfer(&primaries, &batch, running)
@@ -97,7 +87,7 @@ impl Migrations {
         Ok(CopyPart { primaries, batch, running: Rc::clone(running), transfer })
     }
 
-    async fn prepare_part(&self, part: &CopyPart<'_>) -> Result<(), DashboardError> {
+    async fn prepare_part(&self, part: &CopyPart<'_>) -> Result<()> {
         let control = &self.control;
         let CopyPart { batch, running, transfer, .. } = part;
         // The mark of this switch would also apply to an unfinished copy in the other direction, and could keep its keys.
@@ -136,7 +126,7 @@ impl Migrations {
     }
 
     /// Copies the slots and switches them. False if the product has changed meanwhile.
-    async fn switch(&self, parts: &[CopyPart<'_>]) -> Result<bool, DashboardError> {
+    async fn switch(&self, parts: &[CopyPart<'_>]) -> Result<bool> {
         let control = &self.control;
         let transfers: Vec<KeyTransfer> = parts.iter().map(|part| part.transfer.clone()).collect();
         let slots: Vec<u16> = parts.iter().flat_map(|part| part.batch.slots.clone()).collect();
@@ -190,7 +180,7 @@ impl Migrations {
         &self,
         (parts, copy): (&[CopyPart<'_>], &SlotCopy),
         step: Step,
-    ) -> Result<bool, DashboardError> {
+    ) -> Result<bool> {
         for (CopyPart { batch, .. }, mark) in parts.iter().zip(copy.switch_marks()) {
             self.note_switch((batch.source, batch.target), mark);
         }
@@ -258,7 +248,7 @@ async fn while_valid<T>(
     control: &Control,
     parts: &[CopyPart<'_>],
     step: impl Future<Output = Result<T, TransferError>>,
-) -> Result<Option<T>, DashboardError> {
+) -> Result<Option<T>> {
     tokio::select! {
         biased;
         () = outdated(control, parts) => Ok(None),

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::{Migrations, requests};
 use crate::control::guard::{self, Consent, copies};
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::order::Allowed;
 use crate::product::{Product, ProductChange, Refusal, is_promoting, slots_text};
 
@@ -55,13 +55,7 @@ impl Migrations {
     }
 
     /// Begins to drain a group. A repeated request replaces the accepted risks.
-    pub(crate) async fn drain(
-        &self,
-
-        group: u16,
-        allow: Allowed,
-        consent: Consent,
-    ) -> Result<(), DashboardError> {
+    pub(crate) async fn drain(&self, group: u16, allow: Allowed, consent: Consent) -> Result<()> {
         let control = &self.control;
         let planned = |product: &Product| {
             check_no_arrivals(product, group)?;
@@ -80,7 +74,7 @@ impl Migrations {
     }
 
     /// Ends the drain of a group, and cancels its migrations. Slots that have migrated stay where they are.
-    pub(crate) async fn cancel_drain(&self, group: u16) -> Result<(), DashboardError> {
+    pub(crate) async fn cancel_drain(&self, group: u16) -> Result<()> {
         if !self.drains.borrow().contains_key(&group) {
             return Err(Refusal::new(format!("group {group} is not being drained")).into());
         }
@@ -99,7 +93,7 @@ impl Migrations {
     }
 
     /// Forgets that a group is being drained.
-    pub(crate) async fn end_drain(&self, group: u16) -> Result<(), DashboardError> {
+    pub(crate) async fn end_drain(&self, group: u16) -> Result<()> {
         self.drains.borrow_mut().remove(&group);
         self.store().await
     }
@@ -130,7 +124,7 @@ impl Migrations {
         }
     }
 
-    async fn continue_drain(&self, group: u16, is_confirmed: bool) -> Result<(), DashboardError> {
+    async fn continue_drain(&self, group: u16, is_confirmed: bool) -> Result<()> {
         let control = &self.control;
         let Some(members) = control.read(|product| product.group(group).cloned()) else {
             return self.end_drain(group).await;
@@ -160,7 +154,7 @@ impl Migrations {
     }
 
     /// Requests the migrations of the slots that have none yet.
-    async fn request_remaining(&self, group: u16) -> Result<(), DashboardError> {
+    async fn request_remaining(&self, group: u16) -> Result<()> {
         let requested = |product: &Product| {
             // The drain may have been cancelled while this change waited for its turn.
             let Some(allow) = self.drains.borrow().get(&group).map(|drain| drain.allow) else {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Migrations;
 use crate::control::guard::{self, Consent};
-use crate::error::DashboardError;
+use crate::error::Result;
 use crate::problem::Problem;
 use crate::product::copies::leftovers_in;
 use crate::product::{Product, ProductChange, Refusal, slots_text};
@@ -83,12 +83,7 @@ impl Migrations {
     }
 
     /// Requests the deletion of the kept keys whose slots are all among these. False if there are none.
-    pub(super) async fn delete_kept_keys(
-        &self,
-
-        slots: &[u16],
-        consent: Consent,
-    ) -> Result<bool, DashboardError> {
+    pub(super) async fn delete_kept_keys(&self, slots: &[u16], consent: Consent) -> Result<bool> {
         let control = &self.control;
         let mut found = self.kept_keys.borrow().clone();
         found.retain(|kept| kept.slots.iter().all(|slot| slots.contains(slot)));

@@ -14,7 +14,7 @@ use super::kept_keys::KeptKeys;
 
 use super::{Migrations, RETRY_DELAY, of_server, slot_set};
 use crate::control::Control;
-use crate::error::DashboardError;
+use crate::error::Result;
 use crate::product::copies::{cleaned, groups_with_leftovers, leftovers_in};
 use crate::product::{Batch, slots_text};
 
@@ -51,11 +51,7 @@ impl Migrations {
     }
 
     /// Remembers the processes of the servers of a copy, so that their restart is noticed before leftovers are deleted.
-    pub(super) async fn note_processes(
-        &self,
-
-        transfer: &KeyTransfer,
-    ) -> Result<(), DashboardError> {
+    pub(super) async fn note_processes(&self, transfer: &KeyTransfer) -> Result<()> {
         let mut run_ids = transfer.run_ids().await?;
         let is_primary = |addr: &str| {
             self.control.read(|product| product.primaries().any(|(_, one)| one == addr))
@@ -86,7 +82,7 @@ impl Migrations {
     }
 
     /// Reports leftovers that become stray keys.
-    async fn keep(&self, kept: KeptKeys, has_switched: bool) -> Result<(), DashboardError> {
+    async fn keep(&self, kept: KeptKeys, has_switched: bool) -> Result<()> {
         let KeptKeys { group, slots, reason } = &kept;
         let text = format!(
             "keep the keys of slots {} in group {group} as stray keys: {reason}",
@@ -103,12 +99,7 @@ impl Migrations {
     }
 
     /// Deletes the leftovers in a group that is busy for the caller; with `only`, those of the slots of one other group.
-    pub(super) async fn delete_leftovers(
-        &self,
-
-        group: u16,
-        only: Option<u16>,
-    ) -> Result<(), DashboardError> {
+    pub(super) async fn delete_leftovers(&self, group: u16, only: Option<u16>) -> Result<()> {
         let mut result = Ok(());
         let mut owners = self.control.read(|product| leftovers_in(product, group));
         owners.retain(|owner, _| only.is_none_or(|only| only == *owner));
@@ -126,13 +117,7 @@ impl Migrations {
         result
     }
 
-    async fn delete_slots(
-        &self,
-
-        group: u16,
-        owner: u16,
-        slots: &[u16],
-    ) -> Result<(), DashboardError> {
+    async fn delete_slots(&self, group: u16, owner: u16, slots: &[u16]) -> Result<()> {
         let control = &self.control;
         // The leftovers of an offline slot may be its only keys. They stay, as stray keys.
         let groups = if owner == 0 { Vec::new() } else { vec![owner, group] };

@@ -6,7 +6,7 @@ use coordinator::codis3::{ActionState, Slot, SlotAction};
 use super::{Migrations, requests};
 use crate::control::Control;
 use crate::control::guard::Consent;
-use crate::error::DashboardError;
+use crate::error::Result;
 use crate::order::Allowed;
 use crate::product::{KEY_SPACE, Product, ProductChange, Refusal};
 
@@ -30,7 +30,7 @@ impl Migrations {
         allow: Allowed,
         options: &MoveOptions,
         consent: Consent,
-    ) -> Result<(), DashboardError> {
+    ) -> Result<()> {
         let control = &self.control;
         options.check(KEY_SPACE).map_err(Refusal::new)?;
         if control.read(|product| with_key_limit(product, slots, 0)).is_some() {

@@ -21,7 +21,7 @@ use transfer::{
 use super::grace::Checked;
 use crate::control::guard::{self, Consent};
 use crate::control::{Control, codis_proxies};
-use crate::error::DashboardError;
+use crate::error::Result;
 use crate::order::Allowed;
 use crate::product::{Product, ProductChange, Refusal, slot_set};
 
@@ -53,7 +53,7 @@ pub(crate) async fn check(
     allow: Allowed,
     options: &MoveOptions,
     consent: Consent,
-) -> Result<Allowed, DashboardError> {
+) -> Result<Allowed> {
     let product = control.read(Product::clone);
     product.request_migrations(slots)?;
     // No key moves for an offline slot: it is assigned.

@@ -23,7 +23,7 @@ use super::running::Running;
 use super::{Migrations, SEARCH_PERIOD, of_server, slot_set, source_users, turns};
 use crate::control::primaries::CheckedPrimaries;
 use crate::control::{Control, strict};
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::product::copies::can_begin;
 use crate::product::{Batch, batch_with_source_user};
 
@@ -32,12 +32,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Migrations {
     /// Returns the batch in its next state; `None`: it has ended.
-    pub(super) async fn step(
-        &self,
-
-        batch: &Batch,
-        running: &Rc<Running>,
-    ) -> Result<Option<Batch>, DashboardError> {
+    pub(super) async fn step(&self, batch: &Batch, running: &Rc<Running>) -> Result<Option<Batch>> {
         let control = &self.control;
         if running.waits_for_promotion() {
             let _ = timeout(SEARCH_PERIOD, control.changed.notified()).await;
@@ -95,12 +90,7 @@ impl Migrations {
     }
 
     /// Copies a pending batch, or prepares it for moving keys one by one. Slots that still wait afterwards are chosen again.
-    async fn start(
-        &self,
-
-        batch: &Batch,
-        running: &Rc<Running>,
-    ) -> Result<Option<Batch>, DashboardError> {
+    async fn start(&self, batch: &Batch, running: &Rc<Running>) -> Result<Option<Batch>> {
         let control = &self.control;
         if !control.read(|product| can_begin(product, batch)) {
             return Ok(None);
@@ -135,7 +125,7 @@ impl Migrations {
     }
 
     /// All keys have arrived: the slots belong to the target.
-    async fn finish(&self, batch: &Batch, running: &Running) -> Result<(), DashboardError> {
+    async fn finish(&self, batch: &Batch, running: &Running) -> Result<()> {
         let control = &self.control;
         self.check_servers(&[batch.target]).await?;
         control.fill(&batch.slots).await?;
@@ -150,7 +140,7 @@ impl Migrations {
 
     /// Checks that the primaries of groups answer. Otherwise, proxies wait for them during an update of the slots, and no
     /// other update is possible, such as that for a failover.
-    pub(super) async fn check_servers(&self, groups: &[u16]) -> Result<(), DashboardError> {
+    pub(super) async fn check_servers(&self, groups: &[u16]) -> Result<()> {
         let addrs = Vec::from_iter(groups.iter().filter_map(|group| self.control.primary(*group)));
         let silent = self.control.servers.silent(&addrs, CHECK_TIMEOUT).await;
         match silent.into_iter().next() {
@@ -160,12 +150,7 @@ impl Migrations {
     }
 
     /// The target does not answer while the slots are locked. No proxy has used it yet, so the source serves them again.
-    async fn give_back(
-        &self,
-
-        batch: &Batch,
-        error: DashboardError,
-    ) -> Result<Batch, DashboardError> {
+    async fn give_back(&self, batch: &Batch, error: DashboardError) -> Result<Batch> {
         let control = &self.control;
         // After a cancelled migration, both servers have keys.
         if !control.read(|product| batch.keeps_target(product)) {
@@ -179,12 +164,7 @@ impl Migrations {
         Ok(Batch { state, ..batch.clone() })
     }
 
-    async fn move_keys(
-        &self,
-
-        batch: &Batch,
-        running: &Rc<Running>,
-    ) -> Result<Option<Batch>, DashboardError> {
+    async fn move_keys(&self, batch: &Batch, running: &Rc<Running>) -> Result<Option<Batch>> {
         let control = &self.control;
         let groups = [batch.source, batch.target];
         let addrs = groups.map(|group| control.primary(group));
@@ -291,7 +271,7 @@ fn with_admission(
     control: &Control,
     transfer: KeyTransfer,
     admitted: Result<(), TransferError>,
-) -> Result<KeyTransfer, DashboardError> {
+) -> Result<KeyTransfer> {
     let Err(TransferError::Unfit { text }) = admitted else {
         return admitted.map(|()| transfer).map_err(of_server);
     };
@@ -304,7 +284,7 @@ async fn note_arrival(
     control: &Control,
     batch: &Batch,
     running: &Running,
-) -> Result<Option<Batch>, DashboardError> {
+) -> Result<Option<Batch>> {
     running.is_final.set(true);
     control.change(|product| Ok(batch.with_state(product, ActionState::Finished))).await?;
     Ok(Some(Batch { state: ActionState::Finished, ..batch.clone() }))

@@ -11,18 +11,13 @@ use transfer::{KeyCount, KeyTransfer, StrayDeletion};
 use super::running::Running;
 use super::{Migrations, of_server};
 use crate::control::guard::{self, COUNT_TIME, Consent};
-use crate::error::DashboardError;
+use crate::error::Result;
 use crate::product::{Batch, Refusal, slots_text};
 
 impl Migrations {
     /// Lets the waiting batches whose slots are all among these delete the stray keys of their target. Keys that the source
     /// does not have need consent. The batch checks this again for each key.
-    pub(crate) async fn delete_stray_keys(
-        &self,
-
-        slots: &[u16],
-        consent: Consent,
-    ) -> Result<(), DashboardError> {
+    pub(crate) async fn delete_stray_keys(&self, slots: &[u16], consent: Consent) -> Result<()> {
         let is_waiting = |slot: &u16| {
             let state = self
                 .control
@@ -62,7 +57,7 @@ impl Migrations {
 
         transfer: &KeyTransfer,
         running: &Running,
-    ) -> Result<(), DashboardError> {
+    ) -> Result<()> {
         StrayDeletion::fence(transfer).await?;
         let requested = self.requested_deletion(&Vec::from_iter(
             transfer.request().slots.iter().map(routing::SlotId::number),

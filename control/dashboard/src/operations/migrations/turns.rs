@@ -11,7 +11,7 @@ use super::running::Running;
 use super::{of_server, slot_set};
 use crate::control::Control;
 use crate::control::primaries::CheckedPrimaries;
-use crate::error::DashboardError;
+use crate::error::Result;
 use crate::product::Batch;
 
 /// Whether the keys of a cancelled batch can return. Otherwise, withdraws the cancellation.
@@ -34,7 +34,7 @@ pub(super) async fn after_failure(
     (primaries, transfer): (&CheckedPrimaries<'_>, &KeyTransfer),
     running: &Running,
     error: TransferError,
-) -> Result<Batch, DashboardError> {
+) -> Result<Batch> {
     if running.has_turned_again.get() || transfer.request().keeps_target {
         return Err(of_server(error));
     }
@@ -49,11 +49,7 @@ pub(super) async fn after_failure(
 }
 
 /// Swaps source and target. All proxies lock the slots again (INVARIANT D-3).
-pub(super) async fn turn(
-    control: &Control,
-    batch: &Batch,
-    running: &Running,
-) -> Result<Batch, DashboardError> {
+pub(super) async fn turn(control: &Control, batch: &Batch, running: &Running) -> Result<Batch> {
     let (new, old) = control.read(|product| {
         (batch.reversed(product), batch.with_state(product, ActionState::Migrating))
     });

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use crate::clients::servers::ServerInfo;
 use crate::control::Control;
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::product::{
     Product, ProductChange, RebalancePlan, Refusal, Share, key_count, plan_by_weight,
     plan_rebalance, spread_weights,
@@ -35,7 +35,7 @@ pub(crate) async fn plan(
     control: &Control,
     share: Share,
     draining: &BTreeSet<u16>,
-) -> Result<RebalancePlan, DashboardError> {
+) -> Result<RebalancePlan> {
     let remaining = || {
         let ids = draining.iter().filter_map(|group| GroupId::new(*group));
         let mut product = control.read(Product::clone);
@@ -73,10 +73,7 @@ fn number(info: &ServerInfo, name: &str) -> u64 {
 }
 
 /// Asks the primaries of all groups.
-async fn of_groups(
-    control: &Control,
-    weight: fn(&ServerInfo) -> u64,
-) -> Result<Vec<u64>, DashboardError> {
+async fn of_groups(control: &Control, weight: fn(&ServerInfo) -> u64) -> Result<Vec<u64>> {
     let product = control.read(Product::clone);
     let ask = async |(group, addr): (u16, &str)| match control.servers.info(addr).await {
         Ok(info) => Ok((group, weight(&info))),

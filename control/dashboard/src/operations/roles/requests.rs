@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 use crate::clients::servers::NewRole;
 use crate::control::guard::{self, Consent};
 use crate::control::{Control, histories};
-use crate::error::DashboardError;
+use crate::error::{DashboardError, Result};
 use crate::operations::promotions::{self, Promoted};
 use crate::order::OrderResult;
 use crate::product::{
@@ -27,7 +27,7 @@ struct Look {
 }
 
 impl Look {
-    async fn at(control: &Control, id: u16) -> Result<Self, DashboardError> {
+    async fn at(control: &Control, id: u16) -> Result<Self> {
         control.read(|product| product.existing_group(id).map(drop))?;
         let servers = control.servers_of(id);
         // The last timeout of a server may be older than its return.
@@ -62,7 +62,7 @@ pub(crate) async fn check_replica(
     group: u16,
     addr: &str,
     consent: Consent,
-) -> Result<(), DashboardError> {
+) -> Result<()> {
     let primary = control.read(|product| {
         product.existing_group(group).map(|_| product.primary(group).map(str::to_owned))
     })?;
@@ -100,7 +100,7 @@ fn too_old(addr: &str, primary: &str, keys: u64) -> String {
 }
 
 /// Lets a server follow the primary of its group. Its data may be replaced.
-pub(crate) async fn release(control: &Control, addr: &str) -> Result<(), DashboardError> {
+pub(crate) async fn release(control: &Control, addr: &str) -> Result<()> {
     let id = group_of(control, addr)?;
     histories::update(control, id, |lineage| {
         if lineage.primary != addr {
@@ -112,14 +112,14 @@ pub(crate) async fn release(control: &Control, addr: &str) -> Result<(), Dashboa
 }
 
 /// Makes a connected replica load a snapshot. With a replication id of its own, it cannot continue without one.
-pub(super) async fn refill(control: &Control, addr: &str) -> Result<(), DashboardError> {
+pub(super) async fn refill(control: &Control, addr: &str) -> Result<()> {
     let detached = control.servers.set_role(addr, NewRole::Primary, ServerState::is_linked);
     detached.await.map_err(DashboardError::Unfinished)?;
     release(control, addr).await
 }
 
 /// Requests the synchronization of a replica.
-pub(crate) async fn request(control: &Control, addr: &str) -> Result<(), DashboardError> {
+pub(crate) async fn request(control: &Control, addr: &str) -> Result<()> {
     let requested = |product: &Product| {
         let mut servers = product
             .group_of_server(addr)
@@ -138,11 +138,7 @@ fn group_of(control: &Control, addr: &str) -> Result<u16, Refusal> {
 }
 
 /// Executes the order that a server gets the role that the product has for it.
-pub(crate) async fn synchronize(
-    control: &Control,
-    addr: &str,
-    consent: Consent,
-) -> Result<(), DashboardError> {
+pub(crate) async fn synchronize(control: &Control, addr: &str, consent: Consent) -> Result<()> {
     let look = Look::at(control, group_of(control, addr)?).await?;
     if addr == look.primary || look.compared.primary == PrimaryState::Lost {
         return keep_primary(control, &look, consent).await;
@@ -176,11 +172,7 @@ pub(crate) async fn synchronize(
 }
 
 /// Makes the primary of the product a primary, with the data that it has.
-async fn keep_primary(
-    control: &Control,
-    look: &Look,
-    consent: Consent,
-) -> Result<(), DashboardError> {
+async fn keep_primary(control: &Control, look: &Look, consent: Consent) -> Result<()> {
     let (id, addr) = (look.id, &look.primary);
     let state = control.servers.state(addr).await.map_err(DashboardError::Server)?;
     if look.compared.primary == PrimaryState::Lost {
@@ -227,7 +219,7 @@ pub(crate) async fn promote(
     group: u16,
     addr: &str,
     consent: Consent,
-) -> Result<OrderResult, DashboardError> {
+) -> Result<OrderResult> {
     let look = Look::at(control, group).await?;
     let (primary, old) = (&look.compared.primary, &look.primary);
     if addr == old && matches!(primary, PrimaryState::Demoted(_) | PrimaryState::Lost) {
