@@ -6,7 +6,7 @@ use integration::ports::free_port;
 use integration::{Authority, Etcd, KeywayDashboard, KeywayProxy, RedisServer, ZooKeeper};
 
 /// Stores a product in the coordinator, where a proxy finds its dashboard.
-fn check_product(authority: &Authority, kind: &str, port: u16) {
+fn check_product(authority: &Authority, kind: &str, port: u16) -> KeywayDashboard {
     let (own, server, addr) =
         (authority.issue("keyway"), RedisServer::start(), format!("127.0.0.1:{port}"));
     let variables = [("TLS", "true"), ("NAME", kind), ("ADDR", &addr)]
@@ -20,13 +20,17 @@ fn check_product(authority: &Authority, kind: &str, port: u16) {
     let proxy = options.start();
     proxy.wait_logged("the dashboard has put the proxy online");
     assert_eq!(proxy.client().text(&["SET", "a", "1"]), "+OK\r\n");
+    dashboard
 }
 
 #[test]
 fn etcd_is_used_with_tls() {
     let (authority, port) = (Authority::make(), free_port());
-    let _etcd = Etcd::start_with(Some(&(port, authority.issue("etcd"))));
-    check_product(&authority, "etcd", port);
+    let _etcd = Etcd::start_with(Some(&(port, authority.expiring())));
+    let dashboard = check_product(&authority, "etcd", port);
+    dashboard.wait_product("its certificate is a warning", integration::DEADLINE, |product| {
+        product["warnings"].to_string().contains("presents expires in 2 days")
+    });
 }
 
 #[test]

@@ -196,3 +196,38 @@ fn the_certificate_that_a_server_presents_is_watched() {
         flaw(product, "expiring_certificate").is_none()
     });
 }
+
+#[test]
+fn adding_a_server_shows_its_flaws() {
+    let primary = RedisServer::options().option("notify-keyspace-events", "Ex").start();
+    let small = RedisServer::options().option("maxmemory", "1").start();
+    let machine = Machine::new("");
+    let _running = machine.serve(&primary.addr().to_string());
+    count(&mut machine.client(), 1);
+    let text = warnings(&machine, &format!("group add-replica 1 {}", small.addr()));
+    assert!(text.contains("notify-keyspace-events xE") && text.contains("maxmemory 0"), "{text}");
+}
+
+#[test]
+fn a_silent_server_is_not_taken_for_a_fit_one() {
+    let [first, mut second] = [(); 2].map(|()| RedisServer::start());
+    let machine = Machine::new("failover = 'on'");
+    let _running = machine.serve(&format!("{} {}", first.addr(), second.addr()));
+    second.kill();
+    let unknown = format!("{} does not answer, so it is unknown whether it is fit", second.addr());
+    for line in ["durability on", "migrate --slots 0 --to 2"] {
+        let text = warnings(&machine, line);
+        assert!(text.contains(&unknown), "{line}: {text}");
+    }
+}
+
+#[test]
+fn a_missing_module_is_a_warning() {
+    let with_module = RedisServer::options().with_search().start();
+    let plain = RedisServer::options().redis7().start();
+    let machine = Machine::new("");
+    let _running = machine.serve(&format!("{} {}", with_module.addr(), plain.addr()));
+    let lack = format!("{} lacks the module ft", plain.addr());
+    assert!(wait_flaw(&machine, "missing_module").contains(&lack));
+    assert!(warnings(&machine, "migrate --slots 0 --to 2").contains(&lack));
+}

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use admin_api::product::{WARNING_PREFIX, WARNING_SECONDS};
+use futures_util::future::join_all;
 
 use super::Control;
 use super::guard::{self, Consent};
@@ -62,6 +63,27 @@ impl Control {
         Ok(())
     }
 
+    /// After servers were added to groups. `status` also has the flaws that clients do not notice.
+    pub(crate) async fn warn_of_members(&self, addrs: &[String]) {
+        let examine = async |addr: &String| {
+            let primary =
+                self.read(|product| product.group_of_server(addr)?.servers.first().cloned())?.addr;
+            let (own, of_primary) = tokio::join!(self.examine(addr), self.examine(&primary));
+            let state = own.as_ref().ok()?;
+            let role = match primary == *addr {
+                true => Role::Primary,
+                false => Role::Replica(
+                    of_primary.as_ref().ok().map(|state| Server { addr: &primary, state }),
+                ),
+            };
+            Some(flaws(Server { addr, state }, role, self.demands(0)))
+        };
+        let all = join_all(addrs.iter().map(examine)).await.into_iter().flatten().flatten();
+        let is_noticed =
+            |flaw: &Flaw| flaw.severity >= Severity::Contested || flaw.kind == "different_settings";
+        self.warn(joined(all.filter(is_noticed))).await;
+    }
+
     /// Before slots move between these groups. The transfer measures whether their keys fit.
     pub(crate) async fn warn_of_targets(&self, routes: impl Iterator<Item = (u16, u16)>) {
         let routes = Vec::from_iter(
@@ -75,13 +97,15 @@ impl Control {
         let of_route = |(source, target): &(String, String)| {
             let last = self.servers.last();
             let server = |addr| Some(Server { addr, state: last.get(addr)?.state.as_ref()? });
-            Some(flaws(
-                server(target.as_str())?,
-                Role::Peer(server(source.as_str())?, 0),
-                self.demands(0),
-            ))
+            match [source, target].map(|addr| server(addr.as_str())) {
+                [Some(source), Some(target)] => {
+                    flaws(target, Role::Peer(source, 0), self.demands(0))
+                }
+                [None, _] => vec![Flaw::silent(source)],
+                [_, None] => vec![Flaw::silent(target)],
+            }
         };
-        let text = joined(routes.iter().filter_map(of_route).flatten());
+        let text = joined(routes.iter().flat_map(of_route));
         self.warn(text).await;
     }
 

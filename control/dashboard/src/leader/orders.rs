@@ -99,6 +99,7 @@ async fn execute_on_groups(
         Order::AddServer { group, addr, datacenter } => {
             new_servers::check(control, &addr).await?;
             control.change_one(|product| product.add_server(group, &addr, &datacenter)).await?;
+            control.warn_of_members(&[addr]).await;
         }
         Order::AddReplica { group, addr, datacenter } => {
             groups::add_replica(control, group, &addr, &datacenter, consent).await?;

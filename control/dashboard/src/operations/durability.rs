@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use crate::control::Control;
 use crate::error::{DashboardError, Result};
 use crate::order::OrderResult;
-use crate::product::fitness::Severity;
+use crate::product::fitness::{Flaw, Severity};
 use crate::product::{Product, ProductChange, Refusal};
 
 /// How long the order waits for the replicas to join.
@@ -44,7 +44,7 @@ pub(crate) async fn set(control: &Control, mode: DurabilityMode) -> Result<Order
     };
     let before = control.read(|product| product.durability().mode);
     if before.is_off() && !mode.is_off() {
-        check_product(control).await?;
+        let unknown = check_product(control).await?;
         store(DurabilityMode::On).await?;
         let joined = async {
             while !unprotected(control).is_empty() {
@@ -53,6 +53,7 @@ pub(crate) async fn set(control: &Control, mode: DurabilityMode) -> Result<Order
         };
         // The result names the groups that are late.
         let _ = timeout(JOIN_TIMEOUT, joined).await;
+        control.warn(unknown).await;
     }
     let missing = unprotected(control);
     if mode == DurabilityMode::Strict && before != mode && !missing.is_empty() {
@@ -74,7 +75,8 @@ pub(crate) async fn set(control: &Control, mode: DurabilityMode) -> Result<Order
     }))
 }
 
-async fn check_product(control: &Control) -> Result<()> {
+/// Returns the warning about a primary that could not be checked.
+async fn check_product(control: &Control) -> Result<Option<String>> {
     if control.settings.failover.mode != FailoverMode::On {
         return Err(Refusal::new(
             "durable writes need `failover = \"on\"`, because a replica must take over from a primary that restarts",
@@ -86,16 +88,17 @@ async fn check_product(control: &Control) -> Result<()> {
             .map_err(|error| Refusal::new(format!("the proxy {}: {error}", proxy.admin_addr)))?;
         check_proxy(&proxy, &stats, DurabilityMode::On)?;
     }
+    let mut unknown = None;
     for addr in control.read(Product::used_groups).into_iter().filter_map(|id| control.primary(id))
     {
-        // One that does not answer gets no set, and `status` reports its Sentinels when it does.
-        if let Err(refusal @ DashboardError::Refused(_)) =
-            control.refuse_flaw(&addr, Severity::Contested).await
-        {
-            return Err(refusal);
+        match control.refuse_flaw(&addr, Severity::Contested).await {
+            Err(refusal @ DashboardError::Refused(_)) => return Err(refusal),
+            // It gets no set, and `status` reports its Sentinels when it answers.
+            Err(_) => unknown = Some(Flaw::silent(&addr).text),
+            Ok(()) => {}
         }
     }
-    Ok(())
+    Ok(unknown)
 }
 
 /// The numbers of the groups with slots that have no in-sync replica.

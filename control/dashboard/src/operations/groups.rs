@@ -28,7 +28,9 @@ pub(crate) async fn add_replica(
     control.read(|product| product.add_server(group, addr, datacenter))?;
     roles::check_replica(control, group, addr, consent).await?;
     control.change_one(|product| product.add_server(group, addr, datacenter)).await?;
-    roles::release(control, addr).await
+    roles::release(control, addr).await?;
+    control.warn_of_members(&[addr.to_owned()]).await;
+    Ok(())
 }
 
 pub(crate) async fn remove_server(

@@ -256,6 +256,7 @@ impl Migrations {
     fn begin(&self, batch: &Batch) -> Rc<Running> {
         let options = self.options_of(&batch.slots);
         let running = Rc::new(Running::new(batch, self.is_paused.get(), &options, &self.control));
+        debug_assert!(!self.busy_groups().contains(&batch.target), "D-4: {batch:?}");
         self.running.borrow_mut().insert(batch.target, Rc::clone(&running));
         running
     }

@@ -128,6 +128,8 @@ pub(crate) async fn add(control: &Control, addrs: &[String], consent: Consent) -
     };
     let changes = control.change(added).await?;
     let filled = control.fill(&slots_of(&changes)).await;
+    let members = primaries.iter().flat_map(|(primary, replicas)| replicas.iter().chain([primary]));
+    control.warn_of_members(&Vec::from_iter(members.cloned())).await;
     filled
         .map_err(|error| DashboardError::Unfinished(format!("the servers were added, but {error}")))
 }

@@ -93,6 +93,14 @@ impl Flaw {
         Self { kind, severity, text }
     }
 
+    /// Of a server that does not answer.
+    pub(crate) fn silent(addr: &str) -> Self {
+        let text = format!(
+            "{addr} does not answer, so it is unknown whether it is fit: see `status` when it does"
+        );
+        Self::new("unchecked_server", Severity::Unknown, text)
+    }
+
     fn warning(kind: &'static str, text: String) -> Self {
         Self::new(kind, Severity::Warning, text)
     }

@@ -81,7 +81,15 @@ impl<'a> Client<'a> {
             })
         };
         let response = confirming(is_confirmed, send).await?;
-        if order.clone().allowed_mut().is_some() || matches!(order, Order::Promote { .. }) {
+        let checks_servers = matches!(
+            order,
+            Order::Promote { .. }
+                | Order::AddServer { .. }
+                | Order::AddReplica { .. }
+                | Order::AddServers { .. }
+                | Order::SetDurability { .. }
+        );
+        if checks_servers || order.clone().allowed_mut().is_some() {
             self.show_warning().await;
         }
         Ok(response)

@@ -119,6 +119,7 @@ impl Migrations {
 
     async fn delete_slots(&self, group: u16, owner: u16, slots: &[u16]) -> Result<()> {
         let control = &self.control;
+        debug_assert_ne!(group, owner, "D-11: slots {slots:?}");
         // The leftovers of an offline slot may be its only keys. They stay, as stray keys.
         let groups = if owner == 0 { Vec::new() } else { vec![owner, group] };
         self.check_servers(&groups).await?;

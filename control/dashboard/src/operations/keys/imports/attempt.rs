@@ -21,6 +21,7 @@ use transfer::{
 use super::{ImportRecord, Imports, KeyOwner, Task, close, set_access};
 use crate::error::DashboardError;
 use crate::operations::keys::CheckedLayout;
+use crate::product::Product;
 
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
@@ -279,6 +280,7 @@ impl Attempt<'_> {
             is_stuck: false,
             ..old.clone()
         });
+        debug_assert_eq!(control.read(Product::access), ClientAccess::Loading, "D-14");
         self.step(checked, import.copy()).await?;
         let frozen = imports.freeze_report();
         if let Err(error) = set_access(control, ClientAccess::ReadOnly).await {
