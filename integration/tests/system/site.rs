@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use integration::network::{Host, MACHINES, Network};
@@ -24,6 +25,7 @@ use tempfile::TempDir;
 
 use crate::clients::{Entrance, ask};
 use crate::findings::time_of_hour;
+use crate::interruptions::Steps;
 use crate::plan::{Plan, Rows};
 
 /// The user of the clients. The reference server has it, too.
@@ -140,12 +142,7 @@ impl Site {
 
             dir: TempDir::new().unwrap(),
         };
-        if let (Some(steps), Coordinator::Etcd(all)) = (&plan.steps, &site.coordinator) {
-            let proxy = Host::default().addr(site.proxy_ports[GATED_PROXY][1]);
-            let [store, proxy] =
-                [all[0].addr(), proxy].map(|addr| Gate::watched(addr, steps.clone()));
-            site.gates = Some(Gates { store, proxy });
-        }
+        site.gates = plan.steps.as_ref().map(|steps| site.gates(steps));
         site.start_servers(plan);
         if site.network.is_none() && !rows.has("store=own") {
             site.dashboards =
@@ -172,6 +169,13 @@ impl Site {
         }
         site.recover();
         site
+    }
+
+    fn gates(&self, steps: &Arc<Steps>) -> Gates {
+        let Coordinator::Etcd(all) = &self.coordinator else { panic!("gates need etcd") };
+        let proxy = Host::default().addr(self.proxy_ports[GATED_PROXY][1]);
+        let [store, proxy] = [all[0].addr(), proxy].map(|addr| Gate::watched(addr, steps.clone()));
+        Gates { store, proxy }
     }
 
     pub(crate) fn note(&self, text: &str) {

@@ -98,7 +98,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
         name: "promotion",
         rows: "durability=on client:ledger promotion-planned",
         command: "promote $successor",
-        done: &["is the primary"],
+        done: &["is already the primary"],
         sides: &[Side::Source, Side::Successor],
         ..PLAIN
     },
