@@ -102,7 +102,7 @@ async fn execute(
         ProductCommand::Maintenance { .. }
         | ProductCommand::Drill { .. }
         | ProductCommand::Durability { .. } => {
-            let body = dashboard.order(&order(dashboard, command).await?).await?;
+            let body = dashboard.migration_order(&order(dashboard, command).await?, false).await?;
             let text = || parse::<String>(body.as_bytes());
             Ok(if is_json { body } else { text().map_err(|error| anyhow!("{error}"))? })
         }

@@ -57,7 +57,7 @@ impl<'a> Client<'a> {
         self.request(Method::POST, "/api/keyway/orders", query, body).await
     }
 
-    /// The same for an order that may start migrations. `is_confirmed`: also if clients use scripts.
+    /// The same for an order that may have warnings, or start migrations. `is_confirmed`: also if clients use scripts.
     pub(super) async fn migration_order(
         &self,
         order: &Order,
