@@ -205,7 +205,7 @@ impl Imports {
         (report.given, report.serves_reads) =
             (self.record.borrow().addrs(), access == ClientAccess::ReadOnly);
         if report.given.is_empty() && self.turn.try_lock().is_ok() {
-            report.error = Some("its sources are not known any more: cancel it, or open a complete copy with `import finish --force`".to_owned());
+            report.error = Some("its sources are not known any more: start it again, cancel it, or open a complete copy with `import finish --force`".to_owned());
             report.is_stuck = true;
         }
         match self.wishes.borrow().task {
@@ -268,12 +268,14 @@ impl Imports {
             has_marks: true,
         };
         let given = record.parsed(control)?;
-        if let Some(report) = self.report() {
+        // Without sources, a leader has ended while an import began or was cancelled.
+        if let Some(report) = self.report().filter(|report| !report.given.is_empty()) {
             return self.retry(record, &report, consent).await;
         }
         let _turn =
             self.turn.try_lock().map_err(|_| Refusal::new("another import begins or ends"))?;
-        control.admit(Operation::Import)?;
+        let access = control.read(Product::access);
+        control.admit(if access.is_open() { Operation::Import } else { Operation::KeyStep })?;
         let checked = CheckedLayout::of(control).await?;
         let context = checked.primaries.context();
         for proxy in control.all_proxies() {
@@ -303,7 +305,7 @@ impl Imports {
             check_empty(&mut targets).await
         };
         if let Err(error) = closed.await {
-            set_access(control, ClientAccess::Open).await?;
+            set_access(control, access).await?;
             return Err(error);
         }
         record.sources.iter_mut().zip(origins.notes).for_each(|(source, notes)| source.1 = notes);
