@@ -159,18 +159,7 @@ impl Case {
                     });
                     let _ = poll(FAULT_TIME, || look(|| site.check_product(&mut BTreeMap::new())));
                 }
-                Fault::Dies(side @ (Side::Source | Side::Target)) => {
-                    let group = usize::from(side == Side::Target);
-                    let dead = site.servers[scene.primaries[group]].addr().to_string();
-                    wait_until("Y-4: a replica takes over", DEADLINE, || {
-                        let group = look(|| site.status())?["groups"][group].take();
-                        if group["servers"][0]["addr"] == dead {
-                            Err(group.to_string())
-                        } else {
-                            Ok(())
-                        }
-                    });
-                }
+                Fault::Dies(Side::Source | Side::Target) => await_failover(scene),
                 Fault::ProxyDies | Fault::Dies(Side::Successor) => {
                     let _ = poll(FAULT_TIME, has_ended);
                 }
@@ -218,6 +207,22 @@ impl Case {
         let text = wait_until(line, DEADLINE, || look(|| site.admin(line)));
         assert!(text.contains(part), "Y-3: the command has succeeded without its result: {text}");
     }
+}
+
+/// Waits until the dead primary is replaced. That only needs an operator if it has died before its replica has first been in sync.
+fn await_failover(scene: &Scene<'_>) {
+    let (site, mut seen) = (&*scene.site, BTreeMap::new());
+    let dead = site.servers[scene.primaries[scene.group]].addr().to_string();
+    wait_until("Y-4: a replica takes over", DEADLINE, || {
+        let product = look(|| site.status())?;
+        if !site.rows.is_durable()
+            && product["problems"].to_string().contains("has no in-sync replica")
+        {
+            let _ = site.check_product(&mut seen);
+        }
+        let is_replaced = product["groups"][scene.group]["servers"][0]["addr"] != dead;
+        is_replaced.then_some(()).ok_or_else(|| product["problems"].to_string())
+    });
 }
 
 fn look<T>(look: impl FnOnce() -> T) -> T {

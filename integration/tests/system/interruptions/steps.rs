@@ -113,8 +113,8 @@ fn step_of(request: &[u8]) -> Option<String> {
     }
     let text = String::from_utf8_lossy(request);
     let lines = Vec::from_iter(text.split("\r\n"));
-    // A command without arguments only asks whether it is permitted.
-    let arrays = lines.windows(5).filter(|lines| lines[0].starts_with('*') && lines[0] != "*1");
+    // With this argument, a command only asks whether it is permitted.
+    let arrays = lines.windows(5).filter(|lines| lines[0].starts_with('*') && lines[4] != "keyway");
     let mut requests =
         arrays.map(|lines| format!("{} {} ", lines[2], lines[4])).chain([lines[0].to_owned()]);
     requests.find_map(|request| {
