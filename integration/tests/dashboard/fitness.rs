@@ -231,3 +231,28 @@ fn a_missing_module_is_a_warning() {
     assert!(wait_flaw(&machine, "missing_module").contains(&lack));
     assert!(warnings(&machine, "migrate --slots 0 --to 2").contains(&lack));
 }
+
+#[test]
+fn a_full_cache_gets_no_successor_that_refuses_writes() {
+    let limited = || RedisServer::options().option("maxmemory", "8mb");
+    let primary = limited().option("maxmemory-policy", "allkeys-lru").start();
+    let replica = limited().replica_of(&primary).start();
+    let machine = Machine::new("");
+    let _running = machine.serve(&primary.addr().to_string());
+    let fill = |prefix: &str| {
+        let mut client = machine.client();
+        for key in 0..1000 {
+            assert_eq!(
+                client.text(&["SETRANGE", &format!("{prefix}:{key}"), "9999", "x"]),
+                ":10000\r\n"
+            );
+        }
+    };
+    fill("old");
+    let promote = format!("promote {}", replica.addr());
+    let refusal = machine.admin(&promote).unwrap_err();
+    assert!(refusal.contains("CONFIG SET maxmemory-policy allkeys-lru"), "{refusal}");
+    replica.client().command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
+    machine.admin(&promote).unwrap();
+    fill("new");
+}

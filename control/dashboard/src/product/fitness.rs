@@ -239,19 +239,26 @@ fn as_successor(
                 .saturating_add(primary.state.profile.dataset)
         }
         Some(_) => own.memory.used,
-        // The replicas of a full cache are all near their limits, and none is worse for that.
-        None => own.memory.used - own.memory.used / 10,
+        None => own.memory.used,
+    };
+    // The replicas of a full cache are all a little above or below their limits, so only their policies matter.
+    let has_other_policy =
+        theirs.is_some_and(|theirs| theirs.memory.limit > 0 && overflow(own) != overflow(theirs));
+    let needed_at_limit = match theirs {
+        _ if has_other_policy => needed.saturating_add(needed / 10),
+        None if own.memory.evicts => needed - needed / 10,
+        None => needed.saturating_add(needed / 10),
+        Some(_) => needed,
     };
     // A full cache does the same with either server.
-    let is_stricter = theirs.is_none_or(|theirs| {
-        theirs.memory.limit == 0
-            || own.memory.limit < theirs.memory.limit
-            || own.memory.evicts != theirs.memory.evicts
-    });
+    let is_stricter = has_other_policy
+        || theirs.is_none_or(|theirs| {
+            theirs.memory.limit == 0 || own.memory.limit < theirs.memory.limit
+        });
     let mut flaws = Vec::new();
-    if (1..needed).contains(&own.memory.limit) && is_stricter {
+    if (1..needed_at_limit).contains(&own.memory.limit) && is_stricter {
         let wanted = theirs.map_or(0, |theirs| theirs.memory.limit);
-        let command = match theirs.filter(|_| (1..=own.memory.limit).contains(&wanted)) {
+        let command = match theirs.filter(|_| has_other_policy && wanted <= own.memory.limit) {
             Some(theirs) => format!("maxmemory-policy {}", theirs.policy),
             None => format!("maxmemory {wanted}"),
         };
@@ -380,8 +387,15 @@ fn missing_features(Server { addr, state }: Server<'_>, other: Server<'_>) -> Ve
     modules.chain(indexes).collect()
 }
 
+/// What a server does at its limit.
 fn overflow(profile: &Profile) -> &'static str {
-    if profile.memory.evicts { "evict keys" } else { "refuse writes" }
+    match profile.memory.evicts {
+        true if profile.policy.starts_with("volatile") => {
+            "evict keys with deadlines, and then refuse writes"
+        }
+        true => "evict keys",
+        false => "refuse writes",
+    }
 }
 
 #[cfg(test)]

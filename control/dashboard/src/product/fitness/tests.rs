@@ -31,6 +31,9 @@ fn found(
 fn a_successor_is_only_refused_for_what_its_primary_would_not_do() {
     let loss = |kind| vec![(kind, Severity::Loss)];
     let cache = "maxmemory=9000000 maxmemory_policy=allkeys-lru";
+    let full = "maxmemory=11000100 maxmemory_policy=allkeys-lru";
+    let other_policy =
+        vec![("small_server", Severity::Loss), ("different_settings", Severity::Warning)];
     let failed = "rdb_last_bgsave_status=err replica-ignore-disk-write-errors=yes";
     for (own, primary, expected) in [
         ("", "", vec![]),
@@ -38,11 +41,12 @@ fn a_successor_is_only_refused_for_what_its_primary_would_not_do() {
         ("maxmemory=12000000", "", vec![]),
         ("maxmemory=8000000", "maxmemory=20000000", loss("small_server")),
         (cache, cache, vec![]),
-        (
-            cache,
-            "maxmemory=9000000",
-            vec![("small_server", Severity::Loss), ("different_settings", Severity::Warning)],
-        ),
+        (cache, "maxmemory=9000000", other_policy.clone()),
+        // A full cache can be just below its limit.
+        ("maxmemory=11000100", full, other_policy.clone()),
+        ("maxmemory=11000100 maxmemory_policy=volatile-lru", full, other_policy.clone()),
+        (full, "maxmemory=11000100", other_policy.clone()),
+        (full, full, vec![]),
         // It is not a replica yet, so it has none of the keys.
         (
             "master_link_status=down used_memory=1000000 used_memory_dataset=0 maxmemory=8000000",
