@@ -83,6 +83,12 @@ impl Case {
                 &findings.ledgers,
             );
         }
+        for server in &site.servers {
+            wait_until("Y-5: the key of an interrupted trial expires", DEADLINE, || {
+                let keys = server.info("keyspace", "db15");
+                keys.map_or(Ok(()), |keys| look(|| Err(keys)))
+            });
+        }
         assert!(round::check_site(&site, round, 0).is_continue(), "Y-5: keys are left behind");
         for server in &site.servers {
             assert_eq!(

@@ -129,6 +129,10 @@ impl Migrations {
         let control = &self.control;
         self.check_servers(&[batch.target]).await?;
         control.fill(&batch.slots).await?;
+        // ORDER: after the next change, no other leader would know of the user.
+        if let Some(ends) = control.read(|product| batch_with_source_user(product, batch.target)) {
+            self.user_deletions.delete(control, ends).await;
+        }
         control.change(|product| Ok(batch.arrived(product))).await?;
         self.add_arrival(batch);
         // Now with the replicas of the target.
