@@ -24,8 +24,8 @@ const PASSES_MAX: usize = 3;
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(10);
 const CHANGE_PAUSE: Duration = Duration::from_millis(20);
 
-/// The library by which an import marks its groups (`import/mark.rs`). It is neither copied nor compared.
-pub(crate) const MARK: &str = "keyway_import";
+/// The library by which an import marks its groups (`import/mark.rs`). It is not copied, compared or loaded.
+pub const IMPORT_MARK: &str = "keyway_import";
 
 /// Each with its name and its code.
 pub(crate) type Libraries = BTreeSet<(String, Vec<u8>)>;
@@ -113,7 +113,7 @@ pub(crate) async fn libraries(
             fields.iter().find_map(|[name, value]| (name.as_str() == Some(wanted)).then_some(value))
         };
         Some((
-            field("library_name")?.as_str().filter(|name| *name != MARK)?.to_owned(),
+            field("library_name")?.as_str().filter(|name| *name != IMPORT_MARK)?.to_owned(),
             field("library_code")?.as_bytes()?.to_vec(),
         ))
     };

@@ -88,6 +88,7 @@ pub use copy::SlotCopy;
 pub use copy::leftovers::Leftovers;
 pub use copy::leftovers::owner::{RunIds, SwitchMark};
 pub use error::TransferError;
+pub use functions::IMPORT_MARK;
 pub use import::{
     ClusterView, Finish, ImportSource, ImportTargets, KeyImport, Origins, SourceNotes,
 };

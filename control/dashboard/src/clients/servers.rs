@@ -242,6 +242,16 @@ impl Servers {
         })
     }
 
+    /// Deletes a function library. True if the server is known not to have it, or permits no functions.
+    pub(crate) async fn delete_library(&self, addr: &str, name: &str) -> bool {
+        let request: &[&[u8]] = &[b"FUNCTION", b"DELETE", name.as_bytes()];
+        let reply =
+            within(ANSWER_TIMEOUT, self.talk(addr, async |client| client.request(request).await))
+                .await;
+        let is_final = |error: &str| error.starts_with("ERR ") || error.starts_with("NOPERM");
+        reply.is_ok_and(|reply| reply.as_error().is_none_or(is_final))
+    }
+
     /// Sets how many connected replicas a primary needs to accept writes.
     pub(crate) async fn set_min_replicas(
         &self,

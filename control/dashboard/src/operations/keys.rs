@@ -4,6 +4,7 @@
 //! |----------------------|----------------------------------------------------------------|
 //! | `backups.rs`         | reservations for `keyway admin keys`, and the moment of a backup |
 //! | `imports.rs`         | the state of an import, and its orders                         |
+//! | `imports/marks.rs`   | whether the keys of the groups belong to it                    |
 //! | `imports/attempt.rs` | runs it                                                        |
 
 pub(crate) mod backups;

@@ -14,6 +14,7 @@ use crate::copy::KeyId;
 use crate::copy::changes::{Change, described_by_table, script_refusal};
 use crate::copy::forms::FormContext;
 use crate::error::{TransferError, failed, key_text, unfit};
+use crate::functions::IMPORT_MARK;
 
 /// Fails for a change that a load could not repeat.
 pub(super) fn check_replayable(
@@ -67,7 +68,10 @@ impl Libraries {
                 .filter(|(it, _)| it.eq_ignore_ascii_case(b"name="))
         });
         let name = name.map_or(line, |(_, name)| name).iter().filter(|byte| !b"'\"".contains(byte));
-        self.0.insert(name.copied().collect(), code.to_vec());
+        let name = Vec::from_iter(name.copied());
+        if name != IMPORT_MARK.as_bytes() {
+            self.0.insert(name, code.to_vec());
+        }
     }
 
     /// Repeats a `FUNCTION` request.

@@ -12,7 +12,7 @@ use routing::BackendAddr;
 use super::ImportTargets;
 use crate::confirm::{AwaitedReplicas, await_replicas};
 use crate::error::TransferError;
-use crate::functions::{MARK, list};
+use crate::functions::{IMPORT_MARK, list};
 use crate::request::TransferContext;
 use crate::server::{ANSWER_TIMEOUT, ServerConn, ServerError};
 
@@ -25,7 +25,9 @@ impl ImportTargets {
     /// # Errors
     /// A primary does not answer.
     pub async fn mark(&mut self) -> Result<(), TransferError> {
-        let code = format!("#!lua name={MARK}\nredis.register_function('{MARK}', function() end)");
+        let code = format!(
+            "#!lua name={IMPORT_MARK}\nredis.register_function('{IMPORT_MARK}', function() end)"
+        );
         for (_, conn) in &mut self.0 {
             conn.ask(&[b"FUNCTION", b"LOAD", b"REPLACE", code.as_bytes()], ANSWER_TIMEOUT).await?;
         }
@@ -56,8 +58,8 @@ impl ImportTargets {
     ) -> Result<(), TransferError> {
         for (group, conn) in &mut self.0 {
             if is_marked(conn).await? {
-                conn.expect(&[b"FUNCTION", b"DELETE", MARK.as_bytes()]).await?;
-                // One that lacks this change gets none of the later writes either.
+                conn.expect(&[b"FUNCTION", b"DELETE", IMPORT_MARK.as_bytes()]).await?;
+                // If one takes over without this change, its driver removes the mark again.
                 let is_early = |time, _: &str| time < REPLICA_TIME_MAX;
                 let _ = await_replicas(conn, context, || replicas(group.id), is_early).await?;
             }
@@ -67,6 +69,7 @@ impl ImportTargets {
 }
 
 async fn is_marked(conn: &mut ServerConn) -> Result<bool, ServerError> {
-    let answer = list(conn, &[b"FUNCTION", b"LIST", b"LIBRARYNAME", MARK.as_bytes()]).await?;
+    let answer =
+        list(conn, &[b"FUNCTION", b"LIST", b"LIBRARYNAME", IMPORT_MARK.as_bytes()]).await?;
     Ok(answer.as_array().is_some_and(|all| !all.is_empty()))
 }

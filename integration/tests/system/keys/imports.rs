@@ -304,7 +304,7 @@ fn a_store_from_the_time_of_an_import_deletes_no_later_key() {
 
     product.restart_with(loading);
     wait_held(&product);
-    product.expect("import finish --force", "open for writes");
+    product.expect("import finish --force", "they are only a part of those of the sources");
     product.wait_reply("INCR later", ":2");
     assert_eq!(product.keys(), 101);
 
@@ -313,4 +313,23 @@ fn a_store_from_the_time_of_an_import_deletes_no_later_key() {
     product.expect(&format!("{start} --yes --wait"), "all keys are copied");
     product.wait_following(1);
     assert_eq!(product.keys(), 100);
+}
+
+#[test]
+fn a_file_from_the_time_of_an_import_brings_no_mark_back() {
+    note_fault();
+    let (source, mut product) = (source().start(), product());
+    send(&source, "DEBUG POPULATE 100");
+    product.expect(&format!("import start {} --wait", source.addr()), "all keys are copied");
+    send(&product.servers[0], "CONFIG SET rdbcompression no;SAVE");
+    product.expect("import finish", "accepts writes");
+    let libraries = |server: &RedisServer| server.client().text(&["FUNCTION", "LIST"]);
+    let file = product.servers[0].dir().join("dump.rdb");
+    product.expect(&format!("keys load {} --keep-existing", file.display()), "keys were loaded");
+    assert_eq!(libraries(&product.servers[1]), "*0\r\n");
+    assert!(std::fs::read(file).unwrap().windows(13).any(|text| text == b"keyway_import"));
+    product.servers[0].restart();
+    wait_until("the mark is removed", DEADLINE, || {
+        Some(libraries(&product.servers[0])).filter(|all| all != "*0\r\n").map_or(Ok(()), Err)
+    });
 }

@@ -14,6 +14,7 @@
 //! Bounds: [`SOURCES_MAX`] addresses, and one `verify` or `finish` at a time.
 
 mod attempt;
+mod marks;
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -29,6 +30,7 @@ use tokio::sync::{Mutex, MutexGuard, watch};
 use tokio::time::{Instant, timeout};
 use transfer::{ImportSource, ImportTargets, Origins, Side, SourceNotes, TransferError};
 
+use self::marks::KeyOwner;
 use super::{CheckedLayout, check_layout};
 use crate::clients::store::Document;
 use crate::control::Control;
@@ -56,17 +58,6 @@ struct ImportRecord {
     is_finished: bool,
     /// The groups get marks. Earlier versions have set none.
     has_marks: bool,
-}
-
-/// What a leader knows about the keys that it would delete (INVARIANT D-16).
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum KeyOwner {
-    /// The store may be older than they are.
-    #[default]
-    Unknown,
-    Import,
-    /// Some have no mark.
-    Clients,
 }
 
 /// The next leader has to log in to the sources.
@@ -268,6 +259,7 @@ impl Imports {
             has_marks: true,
         };
         let given = record.parsed(control)?;
+        control.check_current()?;
         // Without sources, a leader has ended while an import began or was cancelled.
         if let Some(report) = self.report().filter(|report| !report.given.is_empty()) {
             return self.retry(record, &report, consent).await;
@@ -399,21 +391,20 @@ impl Imports {
                 ));
             }
         }
-        let check_complete = || match self.running()?.serves_reads
-            || self.owner.get() == KeyOwner::Clients
-        {
-            true => Ok(()),
+        let lack = || match self.running()?.serves_reads {
+            true => Ok("without the last changes of the sources"),
+            false if self.owner.get() == KeyOwner::Clients => Ok(
+                "with the keys that it had. Unless this import had ended before, they are only a part of those of the sources",
+            ),
             false => Err(Refusal::new(
                 "the product has only a part of the keys: wait for the copy, or cancel the import",
             )),
         };
-        check_complete()?;
+        lack()?;
         let _turn = self.stop().await;
-        check_complete()?;
+        let lack = lack()?;
         self.open(&CheckedLayout::of(control).await?, true).await?;
-        Ok(OrderResult::Text(
-            "the product is open for writes, without the last changes of the sources".to_owned(),
-        ))
+        Ok(OrderResult::Text(format!("the product is open for writes, {lack}")))
     }
 
     pub(super) async fn cancel(&self, consent: Consent) -> Result<OrderResult> {
@@ -447,7 +438,7 @@ impl Imports {
         check_layout(control, &checked.layout)?;
         let _frozen = self.freeze_report();
         control.change(|_| Ok(vec![ProductChange::Access(ClientAccess::Open)])).await?;
-        let record = ImportRecord { is_finished, ..ImportRecord::default() };
+        let record = ImportRecord { is_finished, has_marks: true, ..ImportRecord::default() };
         self.record.replace(record.clone());
         self.report.take();
         self.store(record).await?;

@@ -110,11 +110,18 @@ pub(super) fn unfollowed(feeds: &[(String, ImportFeed)]) -> Option<String> {
 impl Imports {
     pub(crate) async fn run(self: Rc<Self>) {
         let control = &self.control;
+        control.spawn(Rc::clone(&self).remove_late_marks());
         let (mut wishes, is_open) =
             (self.wishes.subscribe(), || control.read(|it| it.access().is_open()));
         if is_open() && !self.record.borrow().sources.is_empty() {
             // The last leader has ended between two writes.
-            let _ = self.store(ImportRecord { is_finished: true, ..ImportRecord::default() }).await;
+            let _ = self
+                .store(ImportRecord {
+                    is_finished: true,
+                    has_marks: true,
+                    ..ImportRecord::default()
+                })
+                .await;
         }
         let new_delays =
             || [RETRY_DELAY_MAX, STUCK_DELAY_MAX].map(|max| Backoff::new(RETRY_DELAY_MIN, max));
@@ -157,21 +164,6 @@ impl Imports {
             let _ = timeout(delay, wishes.wait_for(|it| it.stops > 0)).await;
             drop(turn);
         }
-    }
-
-    /// Fails unless the groups show that the import is still running (INVARIANT D-16).
-    async fn check_marks(&self, checked: &CheckedLayout<'_>) -> Result<(), TransferError> {
-        let Some(addr) = checked.connect().await?.unmarked_keys().await? else {
-            self.owner.set(KeyOwner::Import);
-            return Ok(());
-        };
-        self.owner.set(KeyOwner::Clients);
-        Err(TransferError::Unfit {
-            text: format!(
-                "{addr} has keys without the mark of a running import, which may have ended since this state was stored. \
-                 `import finish --force` keeps all keys and opens the product; `import start --yes` deletes them and copies the sources again"
-            ),
-        })
     }
 
     fn note_failure(&self, error: &TransferError, has_begun: bool) {
