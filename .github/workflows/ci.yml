@@ -16,7 +16,7 @@ defaults:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
+    timeout-minutes: 200
     # The tests of the packages need mount namespaces, and the system test network namespaces.
     container: { image: "rust:1.95-bookworm", options: --privileged --init }
     steps:
