@@ -256,7 +256,10 @@ impl Handler<Tick> for RouterActor {
         }
         self.ticks = self.ticks.wrapping_add(1);
         if self.ticks.is_multiple_of(TICKS_PER_NOTICE) {
-            self.worker.servers.idle_conns.close_idle();
+            self.worker
+                .servers
+                .idle_conns
+                .close_idle(|server| self.backends.find(server).is_some());
             if let Some(writes) = &mut self.own_writes {
                 writes.remove_expired(self.worker.clock.now_ms());
             }

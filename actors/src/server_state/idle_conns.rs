@@ -49,12 +49,13 @@ pub(crate) struct OpenConn {
 }
 
 impl IdleConns {
-    /// Closes the connections that have been idle for too long.
-    pub(crate) fn close_idle(&self) {
+    /// Closes the connections that have been idle for too long, and those to servers that are not used. Nothing would show that the
+    /// machine of such a server has been replaced before it gets slots again.
+    pub(crate) fn close_idle(&self, is_used: impl Fn(&BackendAddr) -> bool) {
         let now = Instant::now();
-        self.conns.borrow_mut().retain(|_, idle| {
+        self.conns.borrow_mut().retain(|(server, _), idle| {
             idle.retain(|(since, _)| now.duration_since(*since) < IDLE_TIMEOUT);
-            !idle.is_empty()
+            !idle.is_empty() && is_used(server)
         });
     }
 

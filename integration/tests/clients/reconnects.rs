@@ -189,3 +189,17 @@ fn keepalives_detect_a_frozen_server() {
     groups.one.thaw();
     wait_reply(&groups.proxy, &["GET", &key], "$-1\r\n", DEADLINE);
 }
+
+#[test]
+fn no_connection_of_a_blocking_command_stays_open_to_a_server_without_slots() {
+    let [old, new] = [(); 2].map(|()| RedisServer::start());
+    let proxy = integration::admin::online_over(&old, KeywayProxy::options());
+    assert_eq!(proxy.client().text(&["BLPOP", "jobs", "0.01"]), "*-1\r\n");
+    let mut admin = integration::AdminClient::connect(proxy.admin_addr(), "");
+    admin.fill(&integration::admin::all_slots_on(&new)).expect_ok();
+    let mut control = old.client();
+    // Every idle connection is closed after a minute.
+    wait_until("they are closed", Duration::from_secs(40), || {
+        Some(connection_ids(&mut control)).filter(|ids| !ids.is_empty()).map_or(Ok(()), Err)
+    });
+}
