@@ -90,6 +90,20 @@ pub(crate) struct FileSizes {
 }
 
 impl FileSizes {
+    /// From the sizes of the replica that becomes the primary: those of the old primary.
+    fn swapped(self) -> Self {
+        Self { primary: self.replica, replica: self.primary, bases: (self.bases.1, self.bases.0) }
+    }
+
+    /// The same for another replica, at the later of both moments. `None`: the file of the old primary was rewritten in between.
+    fn beside(self, other: Self) -> Option<Self> {
+        (self.bases.0 == other.bases.0).then(|| Self {
+            primary: self.replica.saturating_add(other.primary.saturating_sub(self.primary)),
+            replica: other.replica.saturating_add(self.primary.saturating_sub(other.primary)),
+            bases: (self.bases.1, other.bases.1),
+        })
+    }
+
     /// How much the files of the primary and of the replica have grown. `None`: one was rewritten.
     pub(crate) fn growth(self, primary: &ServerState, replica: &ServerState) -> Option<(u64, u64)> {
         (self.bases == (primary.aof_base, replica.aof_base)).then_some((
@@ -177,6 +191,8 @@ pub(crate) struct Heir {
     pub(crate) earlier: Vec<String>,
     /// It does not wait for the last writes, even if the primary answers.
     pub(crate) is_forced: bool,
+    /// It takes over from a primary that serves, and gets all its writes.
+    pub(crate) is_planned: bool,
 }
 
 impl Heir {
@@ -357,6 +373,7 @@ impl Lineage {
 
     /// The promotion of the heir is stored: it is the primary.
     pub(crate) fn inherit(&mut self, heir: Heir) {
+        let file_sizes = self.file_sizes_after(&heir);
         let old = std::mem::replace(&mut self.primary, heir.addr);
         let run_id = std::mem::replace(&mut self.run_id, heir.run_id);
         self.servers.insert(
@@ -380,5 +397,39 @@ impl Lineage {
         for addr in &heir.superseded {
             self.set_standing(addr, Standing::Superseded);
         }
+        for (addr, sizes) in file_sizes {
+            self.servers.entry(addr).or_default().file_sizes = Some(sizes);
+        }
+    }
+
+    /// The sizes that still show equal writes after a planned promotion. New ones need equal offsets, which a busy group rarely has.
+    /// Until then, a power failure would leave the files without an order (INVARIANT I-8).
+    fn file_sizes_after(&self, heir: &Heir) -> Vec<(String, FileSizes)> {
+        let even = |addr: &String| {
+            self.servers.get(addr).filter(|known| known.uneven_files.is_none())?.file_sizes
+        };
+        let Some(own) = even(&heir.addr).filter(|_| heir.is_planned) else { return Vec::new() };
+        let sizes = |addr: &String| {
+            if *addr == self.primary { Some(own.swapped()) } else { own.beside(even(addr)?) }
+        };
+        heir.superseded.iter().filter_map(|addr| Some((addr.clone(), sizes(addr)?))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_replicas_are_compared_at_the_later_of_their_moments() {
+        let sizes = |primary, replica, bases: (u64, u64)| FileSizes {
+            primary,
+            replica,
+            bases: (Some(bases.0), Some(bases.1)),
+        };
+        let heir = sizes(9000, 4000, (1, 2));
+        assert_eq!(heir.beside(sizes(9100, 700, (1, 3))), Some(sizes(4100, 700, (2, 3))));
+        assert_eq!(heir.beside(sizes(8900, 700, (1, 3))), Some(sizes(4000, 800, (2, 3))));
+        assert_eq!(heir.beside(sizes(9100, 700, (4, 3))), None);
     }
 }

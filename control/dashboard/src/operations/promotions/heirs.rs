@@ -28,6 +28,7 @@ pub(super) fn heir(
         superseded: Vec::new(),
         earlier: Vec::new(),
         is_forced: cause == Cause::Forced && compared.primary == PrimaryState::Serving,
+        is_planned: cause == Cause::Planned,
     };
     // INVARIANT I-8.
     if let Some(latest) = compared.latest.as_ref().filter(|latest| latest.candidate.addr == addr) {

@@ -210,3 +210,28 @@ fn a_member_whose_last_writes_have_deleted_all_keys_is_parked() {
     let steps = after_power_failure((100, ""), (900, &waiting)).steps();
     assert_eq!(steps, [RoleStep::Park(R.to_owned()), RoleStep::TakeOver(R.to_owned())]);
 }
+
+#[test]
+fn files_keep_their_order_through_a_planned_promotion() {
+    for (is_planned, of_old, of_new, latest) in
+        [(true, 130, 100, Some(P)), (true, 100, 130, None), (false, 130, 100, None)]
+    {
+        let mut world = World::unknown();
+        world.group.servers.pop();
+        world.set(P, primary("p1", "a", 500, &file(9000, "")));
+        world.set(R, replica("r1", "a", 500, &file(4000, UP))).make_durable().look();
+        world.promote(500, &[P]).lineage.heir.as_mut().unwrap().is_planned = is_planned;
+        // The offsets are never seen equal again.
+        let left = left_at(500);
+        world.set(R, primary("r1", "b", 560, &file(4060, &left)));
+        world
+            .set(P, replica("p1", "b", 550, &file(9050, &format!("{UP} master_host:r {left}"))))
+            .look();
+        world.recents = Recents::default();
+        world.set(P, primary("p2", "c", 0, &file(9000 + of_old, "")));
+        let compared = world.set(R, primary("r2", "d", 0, &file(4000 + of_new, ""))).look();
+        assert_eq!(compared.latest.as_ref().map(|one| one.candidate.addr.as_str()), latest);
+        let follows = compared.steps.contains(&RoleStep::Follow(P.to_owned()));
+        assert_eq!(follows, is_planned && latest.is_none(), "{of_old} {of_new}");
+    }
+}
