@@ -26,7 +26,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio::time::sleep_until;
@@ -86,6 +86,7 @@ impl SessionState {
 #[derive(Clone, Debug)]
 pub struct SessionEvents {
     state: watch::Receiver<SessionState>,
+    ended: Arc<Notify>,
     last_contact: Arc<Mutex<Instant>>,
     timeout: Duration,
 }
@@ -120,10 +121,11 @@ impl SessionEvents {
 
     /// Waits for the end of the session.
     pub async fn over(&mut self) -> SessionState {
-        match self.state.wait_for(|state| state.is_over()).await {
-            Ok(state) => *state,
-            Err(_) => SessionState::Closed,
+        let ended = self.ended.notified();
+        if !self.state().is_over() {
+            ended.await;
         }
+        self.state()
     }
 }
 
@@ -131,11 +133,19 @@ impl SessionEvents {
 #[derive(Debug)]
 pub(crate) struct Session {
     state: watch::Sender<SessionState>,
+    /// Wakes its tasks in a fixed order, unlike `state`. A simulation depends on that.
+    ended: Arc<Notify>,
     /// When the last answered heartbeat was sent.
     last_contact: Arc<Mutex<Instant>>,
     /// This process is closing the session, so the final state is `Closed`.
     is_closing: AtomicBool,
     timeouts: Timeouts,
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.change(SessionState::Closed);
+    }
 }
 
 impl Session {
@@ -144,6 +154,7 @@ impl Session {
         let (state, _) = watch::channel(SessionState::Connected);
         Self {
             state,
+            ended: Arc::default(),
             last_contact: Arc::new(Mutex::new(began)),
             is_closing: AtomicBool::new(false),
             timeouts,
@@ -154,6 +165,7 @@ impl Session {
         let last_contact = Arc::clone(&self.last_contact);
         SessionEvents {
             state: self.state.subscribe(),
+            ended: Arc::clone(&self.ended),
             last_contact,
             timeout: self.timeouts.session,
         }
@@ -201,6 +213,9 @@ impl Session {
             }
             is_change
         });
+        if to.is_over() {
+            self.ended.notify_waiters();
+        }
     }
 
     /// When the session ends if no heartbeat is answered from now on.
