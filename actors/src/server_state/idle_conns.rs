@@ -4,6 +4,7 @@
 
 use std::cell::RefCell;
 use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use net::RedisClient;
@@ -23,10 +24,13 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A server, and the database and the protocol version of the connection.
 pub(crate) type ConnKey = (BackendAddr, ConnMode);
 
+/// With this hasher, they are closed in the same order in each run of a simulation.
+type ConnsByKey = HashMap<ConnKey, Vec<(Instant, OpenConn)>, BuildHasherDefault<DefaultHasher>>;
+
 /// The idle connections of a worker.
 #[derive(Debug, Default)]
 pub(crate) struct IdleConns {
-    conns: RefCell<HashMap<ConnKey, Vec<(Instant, OpenConn)>>>,
+    conns: RefCell<ConnsByKey>,
     /// The failures to open a connection. BOUND: the servers that have ever had slots.
     failures: RefCell<HashMap<BackendAddr, LogLimit>>,
 }
