@@ -24,7 +24,7 @@ pub(crate) struct Scan {
     placement: Placement,
     cursor: Vec<u8>,
     pattern: Option<Vec<u8>>,
-    kind: Option<&'static str>,
+    kind: Option<String>,
     is_over: bool,
     /// The keys so far, of all slots.
     pub(crate) seen: u64,
@@ -48,8 +48,8 @@ impl Scan {
     }
 
     /// Lets the server leave out the keys of other types. That needs Redis 6.
-    pub(crate) fn of_type(self, kind: Option<&'static str>) -> Self {
-        Self { kind, ..self }
+    pub(crate) fn of_type(self, kind: Option<&str>) -> Self {
+        Self { kind: kind.map(str::to_owned), ..self }
     }
 
     /// True at the end of the scan.

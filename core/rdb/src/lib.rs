@@ -33,7 +33,7 @@ use thiserror::Error;
 
 pub use format::{Checksum, RdbFormat};
 pub use snapshot::filter::SnapshotFilter;
-pub use snapshot::{Extras, SnapshotReader, module_type, read_payload};
+pub use snapshot::{Extras, SnapshotReader, module_type, read_payload, type_name};
 pub use stream::StreamId;
 pub use sync::{SnapshotLimit, preamble_len};
 

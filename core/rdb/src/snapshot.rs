@@ -186,6 +186,14 @@ pub fn read_payload(
     cursor.rest.is_empty().then_some(()).ok_or(RdbError::Invalid("bytes follow its value"))
 }
 
+/// What TYPE answers for a [`module_type`]. The number has nine letters of six bits, and then a version of ten bits.
+#[must_use]
+pub fn type_name(module_type: u64) -> String {
+    let letters = ('A'..='Z').chain('a'..='z').chain('0'..='9').chain(['-', '_']);
+    let letter = |at: u64| letters.clone().nth(((module_type >> (58 - 6 * at)) & 63) as usize);
+    (0..9).filter_map(letter).collect()
+}
+
 /// The number by which a module names the type of a payload. `None`: it is no value of a module.
 #[must_use]
 pub fn module_type(payload: &[u8]) -> Option<u64> {

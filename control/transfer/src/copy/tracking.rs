@@ -4,8 +4,9 @@
 //! CLIENT TRACKING ON BCAST ─► SCAN, DUMP ─► for each round: two PINGs ─► take the reported names ─► DUMP them
 //! ```
 //!
-//! A name is taken before its key is read, so a later change reports it again. Tracking names no database, and misses what
-//! consumer groups do: streams are copied again at the end. A flush or a lost connection ends the feed.
+//! A name is taken before its key is read, so a later change reports it again. Tracking names no database. It misses what
+//! consumer groups do, and what a module changes in a key that it has opened for reading: streams and the values of modules are
+//! copied again at the end. A flush or a lost connection ends the feed.
 //!
 //! Bounds: [`REPORTED_BYTES_MAX`] for names, and about [`BATCH_BYTES`] or one key at once. A large key blocks the source for at
 //! most one part in [`REST_FACTOR`] of the time.
@@ -66,6 +67,8 @@ pub(super) struct ScanFeed {
     reports: Option<Rc<Reports>>,
     /// The databases that have ever had keys.
     databases: BTreeSet<u32>,
+    /// The names of the types of modules that were copied.
+    module_types: BTreeSet<String>,
     /// Large keys that were read lately, and when they may be read again.
     resting: BTreeMap<Vec<u8>, Instant>,
     /// Those of them that have changed since, and when.
@@ -208,17 +211,20 @@ impl Follower {
 
     /// Copies what this feed cannot follow.
     pub(crate) async fn copy_unfollowed(&mut self) -> Result<(), TransferError> {
-        match &self.scan {
-            Some(ScanFeed { reports: Some(_), .. }) => self.copy_by_scan(Some("stream")).await,
-            _ => Ok(()),
+        if self.scan.as_ref().is_none_or(|scan| scan.reports.is_none()) {
+            return Ok(());
         }
+        // The first value of a type may be among these.
+        self.copy_reported(true).await?;
+        let of_modules = Vec::from_iter(self.scan.iter().flat_map(|it| it.module_types.clone()));
+        for kind in of_modules.iter().map(String::as_str).chain(["stream"]) {
+            self.copy_by_scan(Some(kind)).await?;
+        }
+        Ok(())
     }
 
     /// Copies all keys, or those of a type.
-    pub(super) async fn copy_by_scan(
-        &mut self,
-        kind: Option<&'static str>,
-    ) -> Result<(), TransferError> {
+    pub(super) async fn copy_by_scan(&mut self, kind: Option<&str>) -> Result<(), TransferError> {
         if kind.is_none() {
             self.phase = CopyPhase::Copying;
         }
@@ -332,6 +338,8 @@ impl Follower {
         let position = replies.pop().and_then(|info| position_in(info.as_str()?));
         if let Some(scan) = &mut self.scan {
             scan.position = position;
+            let payloads = replies.as_chunks().0.iter().filter_map(|[it, _, _]| it.as_bytes());
+            scan.module_types.extend(payloads.filter_map(rdb::module_type).map(rdb::type_name));
         }
         for (key, replies) in keys.iter().zip(replies.as_chunks().0) {
             self.rewrite(key, replies)?;

@@ -138,6 +138,22 @@ fn without_sync_an_acknowledged_entry_is_not_pending() {
     assert_eq!(product.keys(), 3);
 }
 
+/// `FT.SUGDEL` opens its key for reading, so tracking does not report it.
+#[test]
+fn without_sync_the_unreported_change_of_a_module_arrives() {
+    note_fault();
+    let source = source().redis7().with_search().start();
+    let product = Plain::start(2, &RedisServer::options().redis7().with_search());
+    send(&source, &format!("ACL SETUSER managed {WITHOUT_SYNC};FT.SUGADD u a 1;FT.SUGADD u b 1"));
+    product.expect(
+        &format!("import start redis://managed:secret@{} --wait", source.addr()),
+        "followed by client tracking",
+    );
+    send(&source, "FT.SUGDEL u a");
+    product.expect("import finish", "accepts writes");
+    assert_eq!(product.reply("FT.SUGLEN u"), ":1\r\n");
+}
+
 #[test]
 fn a_source_without_any_feed_needs_stopped_writers() {
     note_fault();
