@@ -13,11 +13,30 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use super::client::{INVALID_TOKEN, NO_SPACE};
+
 /// After this time without an answer, the next member is asked, too.
 const PATIENCE: Duration = Duration::from_millis(500);
 
 /// The pause before a member without a leader is asked again.
 const ELECTION_PAUSE: Duration = Duration::from_millis(100);
+
+/// Parts of the errors that every member would return. Others may concern one member: a learner, or one that is overloaded.
+const FINAL_ERRORS: [&str; 13] = [
+    "authentication",
+    "user name is empty",
+    "permission denied",
+    INVALID_TOKEN,
+    "revision of auth store is old",
+    "revision in header is old",
+    "lease not found",
+    "too large lease TTL",
+    NO_SPACE,
+    "has been compacted",
+    "too many operations",
+    "duplicate key",
+    "request is too large",
+];
 
 /// See the module.
 pub(super) struct Members {
@@ -85,10 +104,45 @@ fn no_member() -> Status {
 
 /// Whether a member runs, but has no leader, or has lost it during the call.
 fn lacks_leader(error: &Status) -> bool {
-    error.code() == Code::Unavailable && error.message().starts_with("etcdserver: ")
+    let text = error.message();
+    error.code() == Code::Unavailable
+        && text.starts_with("etcdserver: ")
+        && !text.contains("learner")
 }
 
 /// Whether every member would return this error.
 fn is_answer(error: &Status) -> bool {
-    ["etcdserver: ", "auth: "].iter().any(|start| error.message().starts_with(start))
+    let text = error.message();
+    ["etcdserver: ", "auth: "].iter().any(|start| text.starts_with(start))
+        && FINAL_ERRORS.iter().any(|part| text.contains(part))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use super::*;
+
+    /// The member with which calls continue, if the first one returns this error.
+    async fn member_after(code: Code, text: &'static str) -> usize {
+        let channel = Channel::from_static("http://127.0.0.1:1").connect_lazy();
+        let (members, is_first) = (Members::new(vec![channel; 2]), Arc::new(AtomicBool::new(true)));
+        let call = move |_| {
+            let is_first = is_first.swap(false, Ordering::Relaxed);
+            std::future::ready(if is_first { Err(Status::new(code, text)) } else { Ok(()) })
+        };
+        let (is_ok, current) = (members.any(call).await.is_ok(), *members.current.borrow());
+        assert_eq!(is_ok, current == 1, "{text}");
+        current
+    }
+
+    #[tokio::test]
+    async fn only_a_final_error_is_the_answer_of_all_members() {
+        let learner = "etcdserver: rpc not supported for learner";
+        assert_eq!(member_after(Code::FailedPrecondition, learner).await, 1, "since 3.6");
+        assert_eq!(member_after(Code::Unavailable, learner).await, 1, "before 3.6");
+        assert_eq!(member_after(Code::ResourceExhausted, "etcdserver: too many requests").await, 1);
+        assert_eq!(member_after(Code::NotFound, "etcdserver: requested lease not found").await, 0);
+    }
 }
