@@ -34,6 +34,7 @@ use self::messages::RangeRequest;
 use self::messages::RequestOp;
 use self::messages::TxnRequest;
 use crate::Change;
+use crate::Children;
 use crate::Coordinator;
 use crate::CoordinatorError;
 use crate::Lifetime;
@@ -250,6 +251,19 @@ impl Coordinator for EtcdSession {
     fn list<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, Option<Vec<String>>> {
         let list = async move { Ok(self.connection.list(path).await?.1) };
         self.connection.call("list", path, list)
+    }
+
+    fn read_children<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, Option<Children>> {
+        let connection = &self.connection;
+        connection.call("read", path, async move {
+            let below =
+                RangeRequest { keys_only: false, ..RangeRequest::keys_below(&path.prefix()) };
+            let (_, found) = connection.ranges(vec![below], "read", path).await?;
+            let child = |kv: &KeyValue| {
+                Some((path.child_name(kv.key_text()?)?.to_owned(), connection.node(kv)))
+            };
+            Ok(Some(found.iter().flatten().filter_map(child).collect()))
+        })
     }
 
     fn watch<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, (Option<Node>, Watch)> {

@@ -222,6 +222,9 @@ impl Change {
     }
 }
 
+/// Nodes with their names.
+pub type Children = Vec<(String, Node)>;
+
 /// A session with a coordinator.
 ///
 /// [`multi`](Self::multi) and its short forms write. Dropping a coordinator closes its session
@@ -232,6 +235,11 @@ pub trait Coordinator: fmt::Debug + Send + Sync {
 
     /// Returns the sorted names of a node's children; `None` if the node does not exist.
     fn list<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, Option<Vec<String>>>;
+
+    /// Reads all children of a node in one call, with their names. `None`: this coordinator has no such call.
+    fn read_children<'a>(&'a self, _path: &'a NodePath) -> PendingAnswer<'a, Option<Children>> {
+        Box::pin(async { Ok(None) })
+    }
 
     /// Reads a node and watches it: its creation, its deletion, and every write of its data, even
     /// with the same contents.

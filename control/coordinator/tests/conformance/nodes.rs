@@ -33,6 +33,7 @@ pub(super) async fn check(world: &impl World) {
     data_can_be_any_bytes_up_to_the_limit(client).await;
     a_change_of_an_older_version_is_refused(client).await;
     children_are_listed_by_name(client).await;
+    children_that_are_read_together_equal_single_reads(client).await;
     sequential_children_have_increasing_numbers(client).await;
     several_changes_are_applied_completely_or_not_at_all(client).await;
     later_changes_see_the_earlier_ones(client).await;
@@ -43,6 +44,20 @@ pub(super) async fn check(world: &impl World) {
     the_last_change_is_never_missed(world).await;
     the_last_child_is_never_missed(world).await;
     only_one_of_two_changes_to_the_same_version_succeeds(world).await;
+}
+
+async fn children_that_are_read_together_equal_single_reads(client: &dyn Coordinator) {
+    let stage = stage(client, "together").await;
+    let [first, second] = ["a", "b"].map(|name| stage.child(name).unwrap());
+    client.create_directory(&first.child("deeper").unwrap()).await.unwrap();
+    client.create_directory(&second).await.unwrap();
+    client.set(&second, "data", None).await.unwrap();
+    let mut expected = Vec::new();
+    for path in [first, second] {
+        expected.push((path.name().to_owned(), client.read(&path).await.unwrap().unwrap()));
+    }
+    let found = client.read_children(&stage).await.unwrap();
+    assert!(found.as_ref().is_none_or(|found| *found == expected), "{found:?}");
 }
 
 async fn stage(client: &dyn Coordinator, name: &str) -> NodePath {

@@ -21,20 +21,16 @@ use coordinator::{
     SessionState, Version,
 };
 
-use tokio::task::JoinSet;
-
 use crate::product::{KEY_SPACE, Product, ProductChange};
 
 mod format;
 pub(crate) mod place;
 mod plan;
+mod reading;
 pub(crate) mod relocation;
 
 pub(crate) use self::format::is_notice;
 pub(crate) use self::plan::Found;
-
-/// Nodes that are read at the same time.
-const READS_MAX: usize = 64;
 
 /// A node that only Keyway uses.
 #[derive(Clone, Copy, Debug)]
@@ -215,9 +211,7 @@ impl Store {
         let mut product = Product::default();
         for directory in [self.paths.slots(), self.paths.groups(), self.paths.proxies()] {
             self.coordinator.create_directory(&directory).await?;
-            let names = self.coordinator.list(&directory).await?.unwrap_or_default();
-            let paths = names.iter().map(|name| directory.child(name));
-            for (path, bytes) in self.read_all(paths.collect::<Result<_, _>>()?).await? {
+            for (path, bytes) in self.read_directory(&directory).await? {
                 if let Some(change) = decode(&path, &bytes)? {
                     product.apply(&[change]);
                 }
@@ -371,38 +365,6 @@ impl Store {
 
     fn document(&self, name: Document) -> Result<NodePath, CoordinatorError> {
         name.path(&self.paths)
-    }
-
-    /// Reads nodes at the same time, so that a new leader starts soon.
-    async fn read_all(
-        &self,
-        paths: Vec<NodePath>,
-    ) -> Result<Vec<(NodePath, Vec<u8>)>, CoordinatorError> {
-        let (mut paths, mut reads, mut nodes) = (paths.into_iter(), JoinSet::new(), Vec::new());
-        loop {
-            while reads.len() < READS_MAX
-                && let Some(path) = paths.next()
-            {
-                let coordinator = Arc::clone(&self.coordinator);
-                reads.spawn(async move {
-                    let node = coordinator.read(&path).await;
-                    (path, node)
-                });
-            }
-            let Some(read) = reads.join_next().await else { return Ok(nodes) };
-            // A task only fails if the process ends.
-            let Ok((path, node)) = read else { continue };
-            if let Some(node) = node? {
-                self.versions.borrow_mut().insert(path.clone(), node.stat.version);
-                nodes.push((path, node.data));
-            }
-        }
-    }
-
-    async fn read(&self, path: &NodePath) -> Result<Option<Vec<u8>>, CoordinatorError> {
-        let Some(node) = self.coordinator.read(path).await? else { return Ok(None) };
-        self.versions.borrow_mut().insert(path.clone(), node.stat.version);
-        Ok(Some(node.data))
     }
 
     /// The node of a change with its new data; `None`: it is deleted.
