@@ -13,6 +13,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use net::liveness::Ports;
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::clients::observers::{Answers, Observers, ask_observers};
@@ -32,21 +33,24 @@ pub(crate) struct Detector {
     servers: Rc<Servers>,
     proxies: Rc<Proxies>,
     /// By address.
-    suspects: RefCell<BTreeMap<String, Silence>>,
+    suspects: Rc<RefCell<BTreeMap<String, Silence>>>,
+    /// Held during a round.
+    turn: Rc<Mutex<()>>,
 }
 
 impl Detector {
     pub(crate) fn new(servers: Rc<Servers>, proxies: Rc<Proxies>) -> Self {
-        Self { servers, proxies, suspects: RefCell::default() }
+        Self { servers, proxies, suspects: Rc::default(), turn: Rc::default() }
     }
 
-    /// Passes the suspects to a detector with other connections.
+    /// A detector with other connections, which shares the suspects. Its first round follows the current one.
     pub(crate) fn continue_with(&self, servers: Rc<Servers>, proxies: Rc<Proxies>) -> Self {
-        Self { servers, proxies, suspects: self.suspects.take().into() }
+        Self { servers, proxies, suspects: Rc::clone(&self.suspects), turn: Rc::clone(&self.turn) }
     }
 
     /// Looks for new suspects, and asks the observers about the known ones. Returns the pause until the next round.
     pub(crate) async fn round(&self, primaries: &[String], observers: Observers) -> Duration {
+        let _turn = self.turn.lock().await;
         self.suspects.borrow_mut().retain(|addr, _| primaries.contains(addr));
         let (suspects, others): (Vec<String>, Vec<String>) =
             primaries.iter().cloned().partition(|addr| self.suspects.borrow().contains_key(addr));

@@ -73,6 +73,7 @@ pub(crate) struct ServerRole {
 }
 
 /// The last answer of a server.
+#[derive(Clone)]
 pub(crate) struct LastAnswer {
     pub(crate) observed: Observed<ServerInfo>,
     pub(crate) state: Option<ServerState>,
@@ -86,10 +87,15 @@ impl LastAnswer {
         matches!(self.observed.answer, Err(Unanswered::Late))
     }
 
+    /// For how long a server without an answer has been silent at a time.
+    pub(crate) fn silent_for(&self, at: Instant) -> Duration {
+        at.saturating_duration_since(self.silent_since)
+    }
+
     /// What the rules see of it.
     pub(crate) fn sight(&self) -> Sight<'_> {
         match &self.state {
-            None => Sight::Silent(self.observed.seen.duration_since(self.silent_since)),
+            None => Sight::Silent(self.silent_for(self.observed.seen)),
             Some(_) if self.observed.seen.elapsed() > ANSWER_AGE_MAX => Sight::Unasked,
             Some(state) => Sight::Answer(state),
         }
@@ -158,6 +164,12 @@ impl Servers {
     /// Continues with what this dashboard has seen in its previous role.
     pub(crate) fn inherit(&self, earlier: &Self) {
         self.recents.replace(earlier.recents().clone());
+        // INVARIANT F-23. The next question may be running, too.
+        let mut silent = earlier.last().clone();
+        silent.retain(|_, last| {
+            last.state.is_none() && last.observed.seen.elapsed() <= ANSWER_AGE_MAX + ANSWER_TIMEOUT
+        });
+        self.last.replace(silent);
     }
 
     /// Forgets all other servers, and closes their connections.

@@ -26,12 +26,16 @@ use routing::durability::{AwaitedGroup, ClientAccess, DurabilityMode};
 use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
 use slog::warn;
+use tokio::time::Instant;
 use tokio::time::timeout;
 
 use super::Control;
 use super::updates::LOCK;
+use crate::clients::observer::Observer;
+use crate::clients::servers::Observed;
 use crate::clients::store::Document;
 use crate::error::{DashboardError, Result};
+use crate::events::now;
 use crate::order::Order;
 use crate::problem::{Problem, Remedy};
 use crate::product::{Durability, Operation, Product, ProductChange, Refusal};
@@ -131,7 +135,7 @@ fn groups_generation_of(stats: &Stats) -> Option<Generation> {
 
 impl Control {
     /// Finds out whether the store is outdated. A new leader calls it before it starts its tasks (INVARIANT G-2).
-    pub(crate) async fn survey(&self) -> Result<(), CoordinatorError> {
+    pub(crate) async fn survey(&self, observer: &Observer) -> Result<(), CoordinatorError> {
         self.announce();
         let stored = self.store.load_document(Document::NewerProxies).await?;
         let mut newer: BTreeMap<String, ProxyTable> =
@@ -139,10 +143,12 @@ impl Control {
         let generations = self.store.generations();
         newer.retain(|_, table| !generations.includes(table.generation));
         self.standing.newer.replace(newer);
-        let proxies = self.all_proxies();
+        let (proxies, seen) = (self.all_proxies(), Instant::now());
         for (proxy, stats) in self.answering(proxies, SURVEY_TIMEOUT).await {
             // The result is in `standing`.
             let _ = self.meet(&proxy, &stats).await;
+            // A proxy may reach a server whose silence this leader has inherited.
+            observer.note_proxy(&proxy.token, Observed { answer: Ok(stats), at: now(), seen });
         }
         self.standing.is_acting.set(self.may_act());
         Ok(())

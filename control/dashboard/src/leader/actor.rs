@@ -428,6 +428,10 @@ impl State {
             Leader::begin(settings, store, proxies, source, &self.standby, &self.log).await?;
         let control = Rc::clone(&leader.control);
         self.change_to(Current::Leading(leader));
+        // The order to stop may have come while it read the product.
+        if self.is_stopping.get() {
+            control.resign();
+        }
         tokio::select! {
             biased;
             () = control.resigned() => {}

@@ -1,10 +1,11 @@
-//! Watches the primaries while this dashboard does not lead, also without a session.
+//! Watches the servers while this dashboard does not lead, also without a session.
 //!
-//! If a leader dies together with a primary, the next one knows since when the primary is silent. So it does not have to
-//! wait for the whole `failover_after` again. It also knows the last offsets of the primary, to report the loss.
-//! `standby/parking.rs` protects the replicas meanwhile.
+//! If a leader dies together with servers, the next one knows since when they are silent. It also knows the last offsets of
+//! a primary, to report the loss. `standby/parking.rs` protects the replicas meanwhile.
 //!
-//! Bounds: those of `detector.rs`; one task for each group.
+//! Invariants: F-23 a change of the leader restarts no clock of silence.
+//!
+//! Bounds: those of `detector.rs`; one task for each server.
 
 mod parking;
 
@@ -18,7 +19,7 @@ use config::FailoverMode;
 use coordinator::codis3::{Dashboard, Group, Paths, Proxy, Stored};
 use coordinator::{Coordinator, CoordinatorError, NodePath};
 use slog::Logger;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 
 use crate::clients::detector::Detector;
@@ -35,7 +36,7 @@ use crate::settings::DashboardSettings;
 /// How often the groups, proxies and dashboards are read.
 const MEMBERS_PERIOD: Duration = Duration::from_secs(3);
 
-/// How often a primary is asked for its state.
+/// How often a server is asked for its state.
 const STATE_PERIOD: Duration = Duration::from_secs(1);
 
 /// See the module. It lives as long as the process.
@@ -99,12 +100,14 @@ impl Standby {
         self.spawn_tasks();
     }
 
-    /// Stops the watch, because this dashboard leads.
-    pub(crate) fn pause(&self, control: &Control) -> Detector {
+    /// Stops the watch, because this dashboard leads. Returns the observers, too: without them, their times would be dropped.
+    pub(crate) fn pause(&self, control: &Control) -> (Detector, Vec<Dashboard>) {
         self.tasks.take();
         control.servers.inherit(&self.watch.servers);
         self.watch.servers.retain(&[]);
-        self.watch.detector.continue_with(Rc::clone(&control.servers), Rc::clone(&control.proxies))
+        let (servers, proxies) = (Rc::clone(&control.servers), Rc::clone(&control.proxies));
+        let dashboards = self.watch.members.borrow().dashboards.clone();
+        (self.watch.detector.continue_with(servers, proxies), dashboards)
     }
 
     /// Continues with what this dashboard has known as the leader. The store may not work any more.
@@ -147,19 +150,30 @@ impl Watch {
     async fn follow_groups(self: Rc<Self>) {
         let (mut requests, asked) = (JoinSet::new(), Rc::new(RefCell::new(BTreeSet::new())));
         loop {
-            let mut groups = self.members.borrow().groups.clone();
+            let groups = self.members.borrow().groups.clone();
             let servers = groups.values().flat_map(|(group, _)| &group.servers);
             let addrs = Vec::from_iter(servers.map(|server| server.addr.clone()));
             self.servers.retain(&addrs);
             self.parked.borrow_mut().retain(|addr, _| addrs.contains(addr));
-            // A server that hangs does not delay the other groups.
-            groups.retain(|id, _| asked.borrow_mut().insert(*id));
-            for (id, (group, lineage)) in groups {
-                let (watch, asked) = (Rc::clone(&self), Rc::clone(&asked));
-                requests.spawn_local(async move {
-                    watch.protect(group, lineage).await;
-                    asked.borrow_mut().remove(&id);
-                });
+            for (group, lineage) in groups.into_values() {
+                let count =
+                    if self.settings.failover.mode == FailoverMode::On { usize::MAX } else { 1 };
+                for (place, server) in group.servers.iter().enumerate().take(count) {
+                    // A server that hangs does not delay the others.
+                    if !asked.borrow_mut().insert(server.addr.clone()) {
+                        continue;
+                    }
+                    let (watch, asked) = (Rc::clone(&self), Rc::clone(&asked));
+                    let of_primary = (place == 0).then(|| (group.clone(), lineage.clone()));
+                    let addr = server.addr.clone();
+                    requests.spawn_local(async move {
+                        match of_primary {
+                            Some((group, lineage)) => watch.protect(group, lineage).await,
+                            None => drop(watch.servers.info(&addr).await),
+                        }
+                        asked.borrow_mut().remove(&addr);
+                    });
+                }
             }
             sleep(STATE_PERIOD).await;
             while requests.try_join_next().is_some() {}
@@ -204,7 +218,11 @@ impl Watch {
                     Observers::of(&self.settings.model, dashboards, proxies.clone()),
                 )
             };
-            sleep(self.detector.round(&primaries, observers).await).await;
+            // INVARIANT F-23: the round outlasts this task. A gap would look like a suspension of this process.
+            let watch = Rc::clone(&self);
+            let round =
+                spawn_local(async move { watch.detector.round(&primaries, observers).await });
+            sleep(round.await.unwrap_or(STATE_PERIOD)).await;
         }
     }
 }

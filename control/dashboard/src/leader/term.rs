@@ -85,9 +85,9 @@ impl Leader {
 
         let control = Rc::new(control);
         histories::load(&control).await?;
-        let members = Members::begin(Rc::clone(&control)).await?;
         let shared = || Rc::clone(&control);
         let observer = Rc::<Observer>::default();
+        let members = Members::begin(shared(), &observer).await?;
         let failover =
             Rc::new(Failover::new(shared(), standby.pause(&control), Rc::clone(&observer)));
         let polling = Rc::new(Polling::new(shared(), Rc::clone(&observer), Rc::clone(&members)));

@@ -66,9 +66,13 @@ pub(crate) struct Failover {
 
 impl Failover {
     /// The detector has what this dashboard has seen before it became the leader.
-    pub(crate) fn new(control: Rc<Control>, detector: Detector, observer: Rc<Observer>) -> Self {
-        let (dashboards, advised, attempts) = Default::default();
-        Self { control, detector, observer, dashboards, advised, attempts }
+    pub(crate) fn new(
+        control: Rc<Control>,
+        (detector, dashboards): (Detector, Vec<Dashboard>),
+        observer: Rc<Observer>,
+    ) -> Self {
+        let (advised, attempts) = Default::default();
+        Self { control, detector, observer, dashboards: dashboards.into(), advised, attempts }
     }
 
     /// Watches until it is aborted.

@@ -29,7 +29,7 @@ use slog::{info, warn};
 
 use self::backups::Backup;
 use self::joining::add_proxy;
-use crate::clients::observer::Observations;
+use crate::clients::observer::{Observations, Observer};
 use crate::control::guard::Consent;
 use crate::control::{Control, codis_proxies};
 use crate::error::{DashboardError, Result};
@@ -53,8 +53,11 @@ pub(crate) struct Members {
 
 impl Members {
     /// Queries the proxies at the beginning of a term. Afterwards, [`Control::may_act`] has its result.
-    pub(crate) async fn begin(control: Rc<Control>) -> Result<Rc<Self>, CoordinatorError> {
-        control.survey().await?;
+    pub(crate) async fn begin(
+        control: Rc<Control>,
+        observer: &Observer,
+    ) -> Result<Rc<Self>, CoordinatorError> {
+        control.survey(observer).await?;
         let (departed, refused, idle) = Default::default();
         let members = Rc::new(Self { control, departed, refused, idle });
         departures::begin(Rc::clone(&members)).await.map(|()| members)

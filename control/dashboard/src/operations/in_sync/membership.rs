@@ -103,9 +103,9 @@ impl<'v> GroupView<'v> {
         let has_restarted = known.zip(progress.as_ref()).is_some_and(|(id, own)| *id != own.run_id);
         let must_leave = match answer.sight() {
             Sight::Answer(state) => has_restarted || !can_take_over(state),
-            Sight::Silent(time) => {
+            Sight::Silent(_) => {
                 has_restarted
-                    || (time >= after && progress.is_none())
+                    || (answer.silent_for(primary.seen) >= after && progress.is_none())
                     || was_just_replaced(control, addr)
             }
             Sight::Unasked => false,
