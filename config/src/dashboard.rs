@@ -72,7 +72,7 @@ settings! {
     /// `user:password` for the coordinator. Empty: no authentication.
     coordinator_auth: Secret = Secret::default();
     /// Time without contact after which another dashboard takes over.
-    coordinator_session_timeout: Period = Duration::from_secs(10);
+    coordinator_session_timeout: Period = Duration::from_secs(5);
     /// Directory of the product with `coordinator_name = "directory"`. `auto`: a directory for this
     /// `product_name`, below `$STATE_DIRECTORY` (which systemd sets), `$XDG_STATE_HOME/keyway` or
     /// `~/.local/state/keyway`.

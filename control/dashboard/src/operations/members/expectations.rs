@@ -21,6 +21,9 @@ const RENEWAL_PERIOD: Duration = Duration::from_secs(2);
 /// An expectation lasts for so much longer than the session of a leader that has crashed: the next one renews it.
 const ELECTION_TIME: Duration = Duration::from_secs(5);
 
+/// A short session does not shorten it: the next leader may be slow, or its coordinator may have an election.
+const VALID_MIN: Duration = Duration::from_secs(20);
+
 /// Sends changes and renewals until it is aborted.
 pub(crate) async fn run(control: Rc<Control>) {
     let (mut sent, mut renewal) = (BTreeMap::new(), Instant::now());
@@ -54,7 +57,7 @@ pub(crate) async fn send_first(control: &Control, proxy: &Proxy) -> Result<(), S
 }
 
 fn form(control: &Control, run_ids: BTreeMap<String, String>) -> PrimariesForm {
-    let valid_for = control.settings.timeouts.session * 3 / 2 + ELECTION_TIME;
+    let valid_for = VALID_MIN.max(control.settings.timeouts.session * 3 / 2 + ELECTION_TIME);
     let valid_for_ms = u64::try_from(valid_for.as_millis()).unwrap_or(u64::MAX);
     let addrs = run_ids
         .keys()
