@@ -103,7 +103,8 @@ settings! {
     failover: FailoverMode = FailoverMode::Advise;
     /// A primary is dead when most dashboards and proxies have had no answer for so long.
     failover_after: Period = Duration::from_secs(5);
-    /// Minimum time between two automatic failovers of a group.
+    /// Minimum time between two automatic failovers of a group. With durable writes, a group may have
+    /// three within this time.
     failover_pause: Period = Duration::from_secs(60);
     /// Connected replicas that a primary needs to accept writes (`min-replicas-to-write`), so that
     /// an isolated one refuses them. Always lower than the number of its replicas. 0: the dashboard

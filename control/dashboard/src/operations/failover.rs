@@ -8,7 +8,8 @@
 //! Invariants:
 //! F-4 a failover begins only while the session of this leader is connected, and its first step is a write that checks
 //!     the epoch. So a leader without contact changes nothing.
-//! F-5 a group has one promotion at a time. At most one dead primary is replaced per `failover_pause`.
+//! F-5 a group has one promotion at a time. At most one dead primary is replaced per `failover_pause`, or
+//!     [`LOSSLESS_FAILOVERS_MAX`] with durable writes.
 
 mod dismissals;
 mod drill;
@@ -40,6 +41,9 @@ const DASHBOARDS_PERIOD: Duration = Duration::from_secs(3);
 
 /// The delay after a failed attempt.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// With durable writes, a group flaps if it has had so many failovers within `failover_pause`.
+const LOSSLESS_FAILOVERS_MAX: usize = 3;
 
 /// One dashboard cannot know whether a primary still answers the proxies of Codis.
 const NO_SECOND_OBSERVER: &str = "no other dashboard, and no proxy of Keyway, can confirm it";
@@ -317,8 +321,11 @@ fn obstacle_if_dead(control: &Control, group: u16, observers: Option<usize>) -> 
     {
         return Some(NO_SECOND_OBSERVER.to_owned());
     }
+    // INVARIANT F-5.
+    let permitted = if control.is_durable() { LOSSLESS_FAILOVERS_MAX } else { 1 };
+    let records = control.losses.records().into_iter();
     let last =
-        control.losses.records().into_iter().rfind(|one| one.group == group && !one.is_manual)?;
+        records.filter(|one| one.group == group && !one.is_manual).nth_back(permitted - 1)?;
     let seconds = (last.time + control.settings.failover.pause.as_secs()).saturating_sub(now());
     (seconds > 0).then(|| format!("the last failover of the group is too recent: {seconds} s left"))
 }
