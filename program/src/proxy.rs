@@ -130,6 +130,11 @@ pub(crate) async fn serve(
     let admin = AdminParts { socket: listeners.admin.into_std()?, identity, log_level };
     let online = if is_managed { Online::Later } else { Online::AfterMoves };
     let mut launch = Launch::new(start, online, dashboard.is_some());
+    if let Some(dir) = state_dir.as_deref().filter(|_| dashboard.is_some()) {
+        // In a hot restart, the last one still runs.
+        let ended = Some(crate::state::processes::add(dir, &model, &log)).filter(|_| old.is_none());
+        launch.registration.set_former_processes(ended.unwrap_or_default());
+    }
     let registrar = Registrar::new(dashboard, &model, &launch.registration, &shared, &log);
     let taken = match &mut old {
         Some(old) => Some(old.take_slots(source, &backends, &mut launch, &shared).await?),

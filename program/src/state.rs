@@ -7,12 +7,14 @@
 //! | `moves.json`       | the journal                                                                |
 //! | `key-usage.json`   | the records for the advice about placement rules                           |
 //! | `dashboard.json`   | the dashboard that the proxy has joined, and the generation of the slots   |
+//! | `processes.txt`    | the last processes that have used the directory                            |
 //! | `slots.json.before-dashboard` | the slots that the proxy had before                             |
 //!
 //! A slot file has a format version, the slots, the locks and the placement rules, so all are updated atomically. `--fillslots` also
 //! reads it. A file with an older format is kept as `NAME.format-N` when it is replaced.
 
 mod background;
+pub(crate) mod processes;
 pub(crate) mod records;
 
 use std::path::{Path, PathBuf};

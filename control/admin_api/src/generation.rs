@@ -182,6 +182,15 @@ pub struct RegistrationStats {
     pub sightings: Sightings,
     /// Whether it is not ready, because it cannot confirm writes that another proxy can.
     pub is_cut_off: bool,
+    /// The [`process_name`] of earlier processes with its `state_dir` and another token.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub former_processes: Vec<String>,
+}
+
+/// Identifies a process of a proxy, by two fields of its model.
+#[must_use]
+pub fn process_name(token: &str, start_time: &str) -> String {
+    format!("{token} {start_time}")
 }
 
 #[cfg(test)]

@@ -276,3 +276,54 @@ fn ports_without_a_password_are_warnings() {
     machine.edit("admin_password", "client_password");
     assert_eq!(warnings(), [0, 2]);
 }
+
+/// It is killed, and returns with other addresses and the same state.
+fn check_return(etcd: Option<&Etcd>) {
+    integration::log::note_fault();
+    let (primary, state) = (RedisServer::start(), TempDir::new().unwrap());
+    let replica = RedisServer::options().replica_of(&primary).start();
+    let settings = format!("failover = 'on'\nstate_dir = '{}'\n", state.path().display());
+    let store = etcd.map(|etcd| format!("--etcd {}", etcd.addr())).unwrap_or_default();
+    let arguments = format!("{store} {}", primary.addr());
+    let first = Machine::new(&settings);
+    let running = first.serve(&arguments);
+    count(&mut first.client(), 1);
+    // Only another dashboard can confirm that the lease is not extended any more.
+    let witness = etcd.map(|_| Machine::new("failover = 'on'\n"));
+    let witness = witness.map(|machine| (machine.serve(&arguments), machine));
+    if let Some((etcd, (_, machine))) = etcd.zip(witness.as_ref()) {
+        wait_until("both proxies have only the panel with both dashboards", DEADLINE, || {
+            let text =
+                etcd.get("/codis3/codis-demo/leased").map(|node| node.data).unwrap_or_default();
+            let counts =
+                ["grant_ms", &machine.addrs[2].to_string()].map(|it| text.matches(it).count());
+            (counts == [2, 2]).then_some(()).ok_or(text)
+        });
+    }
+    stop(running);
+
+    let second = Machine::new(&settings);
+    let running = second.serve(&arguments);
+    let proxies = 1 + usize::from(witness.is_some());
+    second.wait("the former entry is removed", |it| {
+        it["proxies"].as_array().unwrap().len() == proxies
+    });
+    replica.wait_for_writes_of(&primary);
+    drop(primary);
+    second.wait("the replica takes over", |it| {
+        it["groups"][0]["servers"][0]["addr"] == replica.addr().to_string()
+    });
+    second.client().served(&["SET", "served", "1"]);
+    count(&mut second.client(), 2);
+    stop(running);
+}
+
+#[test]
+fn the_lock_of_its_store_lets_it_replace_its_former_entry() {
+    check_return(None);
+}
+
+#[test]
+fn so_does_the_end_of_its_former_lease() {
+    check_return(Some(&Etcd::start()));
+}

@@ -67,6 +67,7 @@ struct State {
     contact: Option<Instant>,
     /// The proxy stops, and no process replaces it.
     is_leaving: bool,
+    former_processes: Vec<String>,
     /// See `peers.rs`.
     is_cut_off: bool,
     has_ended: bool,
@@ -137,6 +138,11 @@ impl Registration {
         }
     }
 
+    /// See [`RegistrationStats::former_processes`].
+    pub fn set_former_processes(&self, names: Vec<String>) {
+        self.state().former_processes = names;
+    }
+
     /// The proxy begins to stop, and no process replaces it.
     pub fn leave(&self) {
         self.state().is_leaving = true;
@@ -188,6 +194,7 @@ impl Registration {
             has_own_slots: state.joined.is_none() && self.first_slots != FirstSlots::Missing,
             has_dashboard_argument: self.has_dashboard_argument,
             has_ended: state.has_ended,
+            former_processes: state.former_processes.clone(),
             durability: Some(shared.in_sync.form().mode),
             access: Some(shared.in_sync.access()),
             expands_values: Some(shared.settings.config.compression != config::Compression::Off),

@@ -126,6 +126,8 @@ pub(crate) struct Store {
     generations: RefCell<Generations>,
     /// Those that the placement rules, the durability and an import need.
     formats: Cell<[u64; 3]>,
+    /// A lock keeps all other dashboards away.
+    pub(crate) is_exclusive: bool,
 }
 
 impl Store {
@@ -144,6 +146,7 @@ impl Store {
             versions,
             generations,
             formats: Cell::new([1; 3]),
+            is_exclusive: false,
         }
     }
 

@@ -389,12 +389,13 @@ impl State {
                     }
                 }
                 Elected::Leader(epoch) => {
-                    let store = Store::new(
+                    let mut store = Store::new(
                         Arc::clone(&coordinator),
                         self.paths.clone(),
                         epoch,
                         self.place.changes_max(),
                     );
+                    store.is_exclusive = matches!(self.place, Place::Directory(_));
                     let led = self.lead(store, proxies, coordinator.session()).await;
                     // So that another dashboard can lead at once.
                     let _ = coordinator.close().await;

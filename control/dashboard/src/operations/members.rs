@@ -93,6 +93,8 @@ impl Members {
             let _ = departures::remove(self, proxy, stats).await;
             return;
         }
+        // After an error, the leader has resigned.
+        let _ = departures::remove_former(self, proxy, stats).await;
         if let Err(error) = sentinels::follow_proxy(control, stats).await {
             warn!(control.log, "cannot follow the Sentinels"; "error" => %error);
         }

@@ -2,7 +2,10 @@
 //!
 //! A proxy that an operator has added does not register when it starts again. So its address is kept and queried.
 //!
-//! Invariants: G-3 a proxy is only signed off after its process has reported that its last request has ended.
+//! A proxy that returns from a crash with another address replaces its former entry.
+//!
+//! Invariants: G-3 a proxy is only signed off after its process has reported that its last request has ended, or if the lock of the
+//! store or the end of its lease excludes that process.
 //!
 //! Bounds: the last [`DEPARTED_MAX`] such proxies, each with one query per [`PERIOD`].
 
@@ -12,6 +15,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use admin_api::generation::process_name;
 use admin_api::stats::Stats;
 use coordinator::CoordinatorError;
 use coordinator::codis3::Proxy;
@@ -23,7 +27,7 @@ use super::{Members, add_proxy};
 use crate::clients::store::Document;
 use crate::control::guard::Consent;
 use crate::error::{DashboardError, Result};
-use crate::product::{ProductChange, Refusal};
+use crate::product::{Product, ProductChange, Refusal};
 
 const DEPARTED_MAX: usize = 64;
 const PERIOD: Duration = Duration::from_secs(1);
@@ -127,6 +131,44 @@ pub(super) async fn remove(members: &Members, proxy: &Proxy, stats: &Stats) -> R
     control.change_if(|product| product.proxy(token).map(removal)).await?;
     info!(control.log, "a proxy has signed off"; "proxy" => &proxy.admin_addr);
     control.leases.forget(token).await.map_err(DashboardError::Store)
+}
+
+/// Removes the entries that a proxy had with other addresses. They would count as observers, and block every update.
+pub(super) async fn remove_former(members: &Members, proxy: &Proxy, stats: &Stats) -> Result<()> {
+    let (control, leases) = (&members.control, &members.control.leases);
+    let names = stats.registration.as_ref().map_or(&[][..], |it| &it.former_processes);
+    if names.is_empty() {
+        return Ok(());
+    }
+    // A copy of a directory has another product, but with a coordinator it may belong to a process that still runs.
+    let has_lock =
+        control.store.is_exclusive && proxy.admin_addr == control.settings.model.own_proxy;
+    let is_former = |other: &Proxy| {
+        other.token != proxy.token
+            && names.contains(&process_name(&other.token, &other.start_time))
+            && (has_lock || leases.is_bound(&other.token))
+    };
+    for former in control.all_proxies().into_iter().filter(is_former) {
+        let token = &former.token;
+        let _membership = members.departed.membership(token).lock_owned().await;
+        if !control.answering(vec![former.clone()], PERIOD).await.is_empty() {
+            continue;
+        }
+        // INVARIANT F-7, G-3.
+        let Ok(_turn) = control.filling(token).try_lock_owned() else { continue };
+        let removal = |product: &Product| {
+            let is_same = product.proxy(token)?.start_time == former.start_time;
+            is_same.then(|| ProductChange::RemoveProxy(token.clone()))
+        };
+        if (has_lock || leases.revoke(token, Duration::ZERO).await)
+            && control.change_if(removal).await?
+        {
+            leases.forget(token).await.map_err(DashboardError::Store)?;
+            let (old, new) = (&former.admin_addr, &proxy.admin_addr);
+            control.report(format!("remove the proxy {old}, which has returned as {new}")).await;
+        }
+    }
+    Ok(())
 }
 
 /// Stops waiting for a proxy: it has returned, or an operator has removed it.

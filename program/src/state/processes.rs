@@ -1,0 +1,31 @@
+//! `processes.txt`: the last processes that have used this directory, one per line.
+//!
+//! The token of a proxy depends on its addresses. One that returns from a crash with others names its earlier processes to the
+//! dashboard, which can then remove the former entry.
+//!
+//! Bounds: [`KEPT_MAX`] lines.
+
+use std::path::Path;
+
+use admin_api::Model;
+use admin_api::generation::process_name;
+use mover::state_file;
+use slog::{Logger, warn};
+
+const FILE: &str = "processes.txt";
+const KEPT_MAX: usize = 16;
+
+/// Adds this process, and returns the earlier ones with other tokens.
+pub(crate) fn add(dir: &Path, model: &Model, log: &Logger) -> Vec<String> {
+    let path = dir.join(FILE);
+    let text = std::fs::read_to_string(&path).unwrap_or_default();
+    let mut names = Vec::from_iter(text.lines().take(KEPT_MAX - 1).map(str::to_owned));
+    let own = process_name(&model.token, &model.start_time);
+    if let Err(error) =
+        state_file::replace(&path, format!("{own}\n{}", names.join("\n")).as_bytes())
+    {
+        warn!(log, "after a crash and a change of its address, this proxy will have to be removed by hand"; "error" => %error);
+    }
+    names.retain(|name| !name.starts_with(&model.token));
+    names
+}
