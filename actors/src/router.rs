@@ -6,8 +6,8 @@
 //!
 //! The router opens connections on first use: one per backend, role, database and protocol version, and
 //! another one for sessions with large replies (`expected_reply`). Requests of a slot that is held,
-//! because it is locked or its assignment changes, are parked and sent later in the same order. Requests
-//! of a migrating slot go to the migrator, which returns them when their keys have arrived at the target.
+//! because it is locked or its assignment changes, are parked and sent later in the same order, as are those
+//! for a lost primary (`outages`). Requests of a migrating slot go to the migrator, which returns them when their keys have arrived at the target.
 //!
 //! | message        | from            | effect                                                     |
 //! |----------------|-----------------|------------------------------------------------------------|
@@ -43,6 +43,7 @@ mod holding;
 mod incoming;
 mod migrating;
 pub(crate) mod named;
+mod outages;
 mod own_writes;
 mod parking;
 mod placement;
@@ -77,6 +78,7 @@ use backends::{Backends, Conn};
 use batch::BatchContext;
 use fill::Filling;
 use incoming::{TakeBatches, take_batches};
+use outages::Outages;
 use own_writes::OwnWrites;
 use parking::{Parking, ParkingLimits};
 use redirect::{Redirected, redirect};
@@ -91,7 +93,7 @@ use tracking::connect_broadcasting;
 const TICKS_PER_NOTICE: u32 = 20;
 
 /// This worker connects to every backend, also to unused ones, so that the proxy detects backends
-/// that are down before a client needs them.
+/// that are down before a client needs them. If requests wait for failovers, all workers do that.
 const CHECKING_WORKER: usize = 0;
 
 /// Returns the state of every backend connection of this worker.
@@ -118,6 +120,7 @@ pub struct RouterActor {
     has_leased_lock: bool,
     backends: Backends,
     parking: Parking<ReplyTo>,
+    outages: Outages,
     /// The round in progress, which holds slots.
     filling: Option<Filling>,
     /// Requests on connections of single clients.
@@ -165,6 +168,7 @@ impl RouterActor {
             routes,
             backends,
             parking: Parking::new(limits),
+            outages: Outages::default(),
             filling: None,
             reservations: Reservations::default(),
             redirected: Redirected::default(),
@@ -236,9 +240,9 @@ impl Handler<Tick> for RouterActor {
 
     #[expect(clippy::disallowed_methods, reason = "BOUND: one per connection and period")]
     fn handle(&mut self, _: Tick, _ctx: &mut Self::Context) {
-        if let Some(retry_to) =
-            self.retry_to.as_ref().filter(|_| self.worker.index == CHECKING_WORKER)
-        {
+        let is_checking = self.worker.index == CHECKING_WORKER
+            || self.worker.shared.expected_primaries.has_holds();
+        if let Some(retry_to) = self.retry_to.as_ref().filter(|_| is_checking) {
             self.backends.connect_unused(&self.worker, retry_to);
         }
         for conn in self.backends.conns() {
@@ -249,6 +253,9 @@ impl Handler<Tick> for RouterActor {
         }
         self.load.tick();
         self.check_lease();
+        if self.outages.is_holding() {
+            self.update_outages();
+        }
         self.end_wait_for_rules();
         self.fail_expired();
         if self.worker.servers.is_cluster {
@@ -282,7 +289,14 @@ impl RouterActor {
         }
         let must_follow = (!self.parking.is_empty() && self.parking.must_follow(session))
             || self.redirected.must_follow(session);
-        match self.route_of(&request) {
+        let route = self.route_of(&request);
+        if self.outages.is_holding()
+            && !matches!(route, SlotRoute::Offline)
+            && let Some(stage) = self.outage_for(batch, &request)
+        {
+            return self.hold_request(batch, request, stage);
+        }
+        match route {
             SlotRoute::Offline if self.worker.waits_for_rules() => {
                 self.park_request(batch, request);
             }
@@ -402,6 +416,7 @@ impl RouterActor {
             Routes::compile(&self.table, policy, |addr, role| backends.index_of(addr, role));
         self.update_own_writes();
         publish_table(self);
+        self.publish_holding();
         connect_broadcasting(self);
     }
 }

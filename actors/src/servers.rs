@@ -46,6 +46,7 @@ use tokio::time::{Instant, sleep};
 use crate::backend_conn::{ASKING, ConnMode, DISCARDED};
 use crate::message::client_error::RequestFailure;
 use crate::message::expected_reply::ExpectedReply;
+use crate::message::reply::ReplyTo;
 use crate::message::reply::Ticket;
 pub(crate) use crate::message::request_keys::RequestKeys;
 use crate::message::route_batch::{RouteBatch, RouteRequest};
@@ -93,11 +94,17 @@ pub(crate) struct Servers {
     router: Addr<RouterActor>,
     /// The selected database and the protocol version of the client.
     mode: ConnMode,
+    /// Set if a reservation is not needed any more when this client has given up.
+    client: Option<ReplyTo>,
 }
 
 impl Servers {
     pub(crate) fn new(worker: &Rc<Worker>, router: &Addr<RouterActor>, mode: ConnMode) -> Self {
-        Self { worker: Rc::clone(worker), router: router.clone(), mode }
+        Self { worker: Rc::clone(worker), router: router.clone(), mode, client: None }
+    }
+
+    pub(crate) fn for_client(self, client: &ReplyTo) -> Self {
+        Self { client: Some(client.clone()), ..self }
     }
 
     /// Sends an encoded request to a server of its slot, like a request of a client. Returns the encoded
@@ -374,7 +381,8 @@ impl Servers {
         may_split: bool,
     ) -> Result<Vec<Reservation>, RequestFailure> {
         let rule_changes = || Some(self.worker.servers.rule_changes.get());
-        self.until_not_held(|| ReserveSlots {
+        let since_ms = self.worker.clock.now_ms();
+        let reserve = || ReserveSlots {
             slots: match keys.names.is_empty() {
                 true => vec![
                     self.worker.with_slots(self.mode.database, |slots| slots.slot_without_key()),
@@ -383,8 +391,13 @@ impl Servers {
             },
             rule_changes: rule_changes(),
             may_split,
-        })
-        .await
+        };
+        let reservations = self.until_not_held(reserve).await?;
+        // INVARIANT R-8.
+        match self.client.as_ref().is_some_and(|client| client.has_given_up(since_ms)) {
+            true => Err(RequestFailure::HeldTooLong),
+            false => Ok(reservations),
+        }
     }
 
     /// The database and the protocol version that the client has selected.

@@ -386,6 +386,23 @@ impl Choice for FailoverMode {
         &[("off", Self::Off), ("advise", Self::Advise), ("on", Self::On)];
 }
 
+/// Whether a server whose process has ended is replaced before `failover_after`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum EarlyFailover {
+    /// Unless `failover_after` is longer than its default.
+    #[default]
+    Auto,
+    /// Wherever waiting would save no write.
+    On,
+    /// Never.
+    Off,
+}
+
+impl Choice for EarlyFailover {
+    const WORDS: &'static [(&'static str, Self)] =
+        &[("auto", Self::Auto), ("on", Self::On), ("off", Self::Off)];
+}
+
 /// How the values of strings and hashes are stored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Compression {
@@ -451,6 +468,7 @@ display_as_word!(
     Topology,
     CoordinatorName,
     StoreName,
+    EarlyFailover,
     FailoverMode,
     CoordinatorLoss,
     MigrationMethod,

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use crate::admin;
 use crate::choices::{
-    ClientCertificates, FailoverMode, LogFormat, LogLevel, MigrationMethod, StoreName,
+    ClientCertificates, EarlyFailover, FailoverMode, LogFormat, LogLevel, MigrationMethod,
+    StoreName,
 };
 use crate::secret::Secret;
 use crate::state_path::StatePath;
@@ -103,6 +104,12 @@ settings! {
     failover: FailoverMode = FailoverMode::Advise;
     /// A primary is dead when most dashboards and proxies have had no answer for so long.
     failover_after: Period = Duration::from_secs(5);
+    /// `on`: a process that has ended is replaced, or leaves the in-sync set, without that time, if
+    /// waiting would save no write. `auto`: the same, unless `failover_after` is above 5 seconds. `off`.
+    failover_early: EarlyFailover = EarlyFailover::Auto;
+    /// How long proxies hold new requests for a primary that they have lost, if a replica can take
+    /// over. At most 10 seconds. 0: such requests fail at once, which suits a cache.
+    failover_hold: Period = Duration::from_secs(1);
     /// Minimum time between two automatic failovers of a group. With durable writes, a group may have
     /// three within this time.
     failover_pause: Period = Duration::from_secs(60);
@@ -206,6 +213,8 @@ impl Table for DashboardConfig {
         });
         let is_hasty = self.failover_after < FAILOVER_AFTER_MIN;
         findings.require(!is_hasty, "failover_after", || "must be at least 2s".to_owned());
+        let is_bounded = self.failover_hold <= FAILOVER_HOLD_MAX;
+        findings.require(is_bounded, "failover_hold", || "must be at most 10s".to_owned());
         for (key, value) in [
             ("migration_parallel_slots", self.migration_parallel_slots),
             ("migration_parallel_groups", self.migration_parallel_groups),
@@ -251,3 +260,6 @@ const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 /// A server may not answer for a moment, for example while it forks.
 const FAILOVER_AFTER_MIN: Duration = Duration::from_secs(2);
+
+/// Transactions and blocking commands wait no longer for a slot.
+const FAILOVER_HOLD_MAX: Duration = Duration::from_secs(10);

@@ -47,8 +47,8 @@ pub use addr::{AddrError, check_connectable, check_server};
 pub use backend_url::{BackendUrl, BackendUrlError};
 pub use choices::{
     ClientCertificates, ClusterReads, Compat, Compression, CoordinatorLoss, CoordinatorName,
-    CrossSlot, CrossSlotTransactions, FailoverMode, KeyNames, LogFormat, LogLevel, MigrationMethod,
-    ProtoType, ReplicaReads, StoreName, Topology,
+    CrossSlot, CrossSlotTransactions, EarlyFailover, FailoverMode, KeyNames, LogFormat, LogLevel,
+    MigrationMethod, ProtoType, ReplicaReads, StoreName, Topology,
 };
 pub use dashboard::DashboardConfig;
 pub use datacenters::datacenters;

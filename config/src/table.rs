@@ -4,8 +4,8 @@
 
 use crate::choices::{
     ClientCertificates, ClusterReads, Compat, Compression, CoordinatorLoss, CoordinatorName,
-    CrossSlot, CrossSlotTransactions, FailoverMode, KeyNames, LogFormat, LogLevel, MigrationMethod,
-    ProtoType, ReplicaReads, StoreName, Topology,
+    CrossSlot, CrossSlotTransactions, EarlyFailover, FailoverMode, KeyNames, LogFormat, LogLevel,
+    MigrationMethod, ProtoType, ReplicaReads, StoreName, Topology,
 };
 use crate::secret::Secret;
 use crate::state_path::StatePath;
@@ -45,6 +45,7 @@ pub(crate) enum Field<C> {
     Compression(fn(&mut C) -> &mut Compression),
     CoordinatorName(fn(&mut C) -> &mut CoordinatorName),
     StoreName(fn(&mut C) -> &mut StoreName),
+    EarlyFailover(fn(&mut C) -> &mut EarlyFailover),
     FailoverMode(fn(&mut C) -> &mut FailoverMode),
     CoordinatorLoss(fn(&mut C) -> &mut CoordinatorLoss),
     ClientCertificates(fn(&mut C) -> &mut ClientCertificates),

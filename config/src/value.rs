@@ -94,6 +94,7 @@ impl<C> Field<C> {
             Self::Compression(field) => *field(config) = choice(given)?,
             Self::CoordinatorName(field) => *field(config) = coordinator_name(given)?,
             Self::StoreName(field) => *field(config) = choice(given)?,
+            Self::EarlyFailover(field) => *field(config) = choice(given)?,
             Self::FailoverMode(field) => *field(config) = choice(given)?,
             Self::CoordinatorLoss(field) => *field(config) = choice(given)?,
             Self::ClientCertificates(field) => *field(config) = choice(given)?,
@@ -135,6 +136,7 @@ impl<C> Field<C> {
             Self::Compression(field) => Shown::Text(field(config).to_string()),
             Self::CoordinatorName(field) => Shown::Text(field(config).to_string()),
             Self::StoreName(field) => Shown::Text(field(config).to_string()),
+            Self::EarlyFailover(field) => Shown::Text(field(config).to_string()),
             Self::FailoverMode(field) => Shown::Text(field(config).to_string()),
             Self::CoordinatorLoss(field) => Shown::Text(field(config).to_string()),
             Self::ClientCertificates(field) => Shown::Text(field(config).to_string()),
@@ -192,6 +194,7 @@ impl<C> Field<C> {
             | Self::Compression(_)
             | Self::CoordinatorName(_)
             | Self::StoreName(_)
+            | Self::EarlyFailover(_)
             | Self::FailoverMode(_)
             | Self::ClientCertificates(_)
             | Self::KeyNames(_)

@@ -75,6 +75,12 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    /// Whether no process listens at the address, or a firewall says so.
+    #[must_use]
+    pub fn is_connection_refused(&self) -> bool {
+        matches!(self, Self::Io(error) if error.kind() == std::io::ErrorKind::ConnectionRefused)
+    }
+
     /// Whether the server refuses the credentials, or requires a password and received none.
     #[must_use]
     pub fn is_password_refused(&self) -> bool {

@@ -35,7 +35,8 @@ pub enum Ports {
 
 /// The servers that do not answer within `limit`, with the reason.
 pub async fn silent_servers(addrs: &[String], limit: Duration) -> BTreeMap<String, String> {
-    silent_ports(addrs, Ports::Servers, limit).await
+    let silent = silent_ports(addrs, Ports::Servers, limit).await;
+    silent.into_iter().map(|(addr, error)| (addr, error.to_string())).collect()
 }
 
 /// The same for any kind of port.
@@ -43,7 +44,7 @@ pub async fn silent_ports(
     addrs: &[String],
     ports: Ports,
     limit: Duration,
-) -> BTreeMap<String, String> {
+) -> BTreeMap<String, ClientError> {
     let mut checks = JoinSet::new();
     for addr in addrs.iter().cloned() {
         checks.spawn_local(
@@ -58,7 +59,7 @@ pub async fn silent_ports(
 }
 
 /// Why a server does not answer; `None`: it does.
-async fn why_silent(addr: &str, ports: Ports, limit: Duration) -> Option<String> {
+async fn why_silent(addr: &str, ports: Ports, limit: Duration) -> Option<ClientError> {
     let addr: BackendAddr = addr.parse().ok()?;
     let begun = Instant::now();
     let credentials = Credentials { user: String::new(), password: Secret::default() };
@@ -70,7 +71,7 @@ async fn why_silent(addr: &str, ports: Ports, limit: Duration) -> Option<String>
     match within(limit, ping).await {
         Ok(()) | Err(ClientError::Protocol(_) | ClientError::ReplyTooLarge(_)) => None,
         Err(_) if begun.elapsed() > limit + DELAY_MAX => None,
-        Err(error) => Some(error.to_string()),
+        Err(error) => Some(error),
     }
 }
 

@@ -201,6 +201,8 @@ fn settings(config: &DashboardConfig, model: Dashboard, security: &Security) -> 
             mode: config.failover,
             after: config.failover_after,
             pause: config.failover_pause,
+            early: config.failover_early,
+            hold: config.failover_hold,
         },
         sentinels: SentinelSettings {
             credentials: Credentials {

@@ -73,6 +73,7 @@ impl Handler<ConnectFinished> for BackendConnActor {
                 if is_stale {
                     self.status.become_state(ConnState::Stale);
                 }
+                self.note_outage(false);
                 // Requests that have waited for the connection are written next.
                 self.worker.clock.refresh();
                 self.is_late = true;
@@ -91,6 +92,13 @@ impl Handler<ConnectFinished> for BackendConnActor {
                 *self.status.last_failure.borrow_mut() = Some(failure.to_string());
                 self.status.is_password_refused.set(failure.is_password_refused());
                 self.refusal = connect::answer_to_requests(&failure);
+                // A server that answers with an error has no outage. Other failures neither begin nor end one.
+                let is_out = self.status.hold_end_ms.get().is_some();
+                self.note_outage(match failure {
+                    ClientError::Restarted => true,
+                    ClientError::Refused { .. } => false,
+                    _ => is_out || failure.is_connection_refused(),
+                });
                 suspect_slots(&self.worker);
                 self.schedule_attempt(ctx);
             }

@@ -3,6 +3,8 @@
 //! Reads of a replica go back to the router, which sends them to the primary. They fail only if the
 //! client has named this replica.
 
+use std::time::Duration;
+
 use actix::prelude::*;
 use slog::{debug, warn};
 use smallvec::SmallVec;
@@ -62,14 +64,36 @@ impl BackendConnActor {
         self.worker.servers.scripts.forget(self.id);
         self.worker.servers.units.forget(self.id, self.worker.clock.now_ms());
         suspect_slots(&self.worker);
+        if matches!(loss, Loss::Closed | Loss::Io(_)) {
+            self.note_outage(true);
+        }
         self.fail_written(loss.to_failure());
         self.schedule_attempt(ctx);
     }
 
-    /// Connects at once after the first loss. Otherwise requests are refused until the next attempt.
+    /// Tells the router whether the process of a primary may have ended. An outage keeps its first deadline.
+    pub(super) fn note_outage(&self, is_out: bool) {
+        let (worker, status) = (&self.worker, &self.status);
+        let old = status.hold_end_ms.get();
+        if status.target.role != BackendRole::Primary || (old.is_none() && !is_out) {
+            return;
+        }
+        let hold_ms = worker.shared.expected_primaries.hold_ms_of(&status.target.addr);
+        status.hold_end_ms.set(is_out.then(|| old.unwrap_or(worker.clock.now_ms() + hold_ms)));
+        worker.servers.has_outage_news.set(true);
+        worker.io.batches.wake();
+    }
+
+    /// Connects at once after the first loss, and with each tick while requests are held. Otherwise they are refused until the next
+    /// attempt.
     pub(super) fn schedule_attempt(&mut self, ctx: &Context<Self>) {
         let now_ms = self.worker.clock.now_ms();
-        let Some(delay) = self.backoff.next_delay_after_first() else {
+        let is_held = self.status.hold_end_ms.get().is_some_and(|end_ms| now_ms < end_ms);
+        let delay = match is_held && !self.status.is_ready() {
+            true => Some(Duration::ZERO),
+            false => self.backoff.next_delay_after_first(),
+        };
+        let Some(delay) = delay else {
             self.status.become_state(ConnState::Connecting);
             self.connect(ctx);
             return;

@@ -15,7 +15,6 @@ pub(super) mod probes;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -355,7 +354,7 @@ impl Keeper {
     async fn is_lost(&mut self, group: &Confirmers, goal: &Position) -> bool {
         let (server, run_id) = self.origin.clone();
         match self.info(&server, run_id.as_ref(), "replication").await {
-            Err(ClientError::Io(error)) if error.kind() == ErrorKind::ConnectionRefused => {}
+            Err(error) if error.is_connection_refused() => {}
             _ => return false,
         }
         for (replica, id) in group.run_ids.iter().filter(|(addr, _)| **addr != server) {

@@ -135,6 +135,8 @@ pub(crate) struct ConnStatus {
     pub(super) is_demoted: Cell<bool>,
     /// The oldest request in flight may wait for a script.
     pub(super) is_late: Cell<bool>,
+    /// Set while it has lost its primary: until when new requests may wait for that (`router/outages.rs`).
+    pub(crate) hold_end_ms: Cell<Option<u64>>,
     pub(super) requests_in_flight: Cell<usize>,
     pub(super) requests_waiting: Cell<usize>,
     pub(super) replies_total: Cell<u64>,
@@ -159,6 +161,7 @@ impl ConnStatus {
             is_unresponsive: Cell::default(),
             is_demoted: Cell::default(),
             is_late: Cell::default(),
+            hold_end_ms: Cell::default(),
             requests_in_flight: Cell::default(),
             requests_waiting: Cell::default(),
             replies_total: Cell::default(),

@@ -39,6 +39,11 @@ impl<M> LocalQueue<M> {
         }
     }
 
+    /// Wakes the receiver without a message.
+    pub(crate) fn wake(&self) {
+        self.receiver.borrow().iter().for_each(Waker::wake_by_ref);
+    }
+
     /// Takes all messages. `taken` is an empty list, whose memory is used for the next ones.
     pub(crate) fn take(&self, taken: &mut Vec<M>) {
         debug_assert!(taken.is_empty(), "the messages taken before were handled");

@@ -36,6 +36,9 @@ use queue::Queue;
 pub(crate) use shared::Reader;
 use shared::Readers;
 
+/// A client that closes its connection sooner after a request, as `nc` does, never meant to wait for the reply.
+const GIVE_UP_MS_MIN: u64 = 50;
+
 /// Identifies a request to its sender, as a wrapping sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ticket(u32);
@@ -250,6 +253,12 @@ impl ReplyTo {
         }
     }
 
+    /// Whether the client has waited for a request since this time, and has then closed its connection.
+    pub(crate) fn has_given_up(&self, since_ms: u64) -> bool {
+        matches!(&*self.0, Port::Queue(queue)
+            if queue.left_ms.load(Ordering::Relaxed) >= since_ms + GIVE_UP_MS_MIN)
+    }
+
     /// Distinguishes senders, as long as a clone of this exists.
     pub(crate) fn id(&self) -> usize {
         Arc::as_ptr(&self.0).addr()
@@ -282,6 +291,13 @@ impl ReplyReceiver {
     pub(crate) fn register(&self, waker: &Waker) {
         if let Some(queue) = self.queue() {
             queue.register(waker);
+        }
+    }
+
+    /// The client has closed its connection, or its sending side, and all its requests have been taken.
+    pub(crate) fn note_left(&self, now_ms: u64) {
+        if let Some(queue) = self.queue() {
+            queue.left_ms.store(now_ms, Ordering::Relaxed);
         }
     }
 

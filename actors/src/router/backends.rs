@@ -171,6 +171,18 @@ impl Backends {
         self.list.iter().flatten().flat_map(Backend::all_conns)
     }
 
+    /// Each primary with the state of its connections.
+    pub(super) fn primaries(
+        &self,
+    ) -> impl Iterator<Item = (BackendIndex, &BackendAddr, Vec<&ConnStatus>)> {
+        self.list.iter().enumerate().filter_map(|(index, backend)| {
+            let backend =
+                backend.as_ref().filter(|backend| backend.role == BackendRole::Primary)?;
+            let conns = backend.all_conns().map(|conn| &*conn.status).collect();
+            Some((BackendIndex(index), &backend.addr, conns))
+        })
+    }
+
     /// Puts a token of a fence behind all requests to some backends.
     #[expect(clippy::disallowed_methods, reason = "BOUND: one fence per connection and fill")]
     pub(super) fn put_fence(&self, backends: &BTreeSet<BackendIndex>, token: &FenceToken) {

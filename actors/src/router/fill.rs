@@ -104,6 +104,7 @@ impl Handler<PrepareFill> for RouterActor {
             self.backends.put_fence(&backends, &token);
             self.reservations.put_fence(&prepare.slots, &token);
             self.filling = Some(Filling { epoch: prepare.epoch, backends, cut: None });
+            self.publish_holding();
         }
         // INVARIANT U-1: the fence resolves when no connection holds a token.
         drop(token);
@@ -177,6 +178,8 @@ impl RouterActor {
         self.release();
         let needed = self.routes.backends().chain(redirect_targets(self)).collect();
         self.backends.retain(&needed);
+        // Another backend may get the index of a removed one.
+        self.update_outages();
     }
 }
 

@@ -7,9 +7,14 @@
 //! If a slot migration has locked slots on several proxies, requests wait for at most
 //! [`LOCKED_WAIT_MAX`], because the end of the lock may depend on a proxy that cannot be reached. The same is true
 //! while the proxy has no lease.
+//!
+//! Invariants: R-8 the writes of a client that has waited for them, and has then closed its connection, are not sent. They could
+//! overwrite what it has written since on another one.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
+use command::Access;
 use routing::slot_lock::LOCKED_WAIT_MAX;
 
 use super::batch::BatchContext;
@@ -49,17 +54,33 @@ impl RouterActor {
         self.worker.counters.parked_bytes.set(bytes as u64);
     }
 
+    pub(super) fn publish_holding(&self) {
+        let has_held_slot = self.filling.is_some() || self.server_list.has_locked_slot;
+        let is_holding = has_held_slot || self.is_lease_over || self.outages.is_holding();
+        self.worker.servers.is_holding.set(is_holding);
+    }
+
     /// Routes all parked requests again. Those that must still wait are parked in the same order.
     pub(super) fn release(&mut self) {
         // The clock may be old: no socket was read before.
         self.worker.clock.refresh();
         self.check_lease();
-        for Parked { session, mode, frame, waiting, since_ms } in self.parking.take_all() {
+        let all = self.parking.take_all();
+        // INVARIANT R-8. The last request of a session decides for all, so that a pipeline gets no gap.
+        let has_given_up: HashMap<usize, bool> =
+            all.iter().map(|it| (it.session.id(), it.session.has_given_up(it.since_ms))).collect();
+        for Parked { session, mode, frame, waiting, since_ms } in all {
             // Requests do not expire behind redirected ones that get replies.
             let since_ms = since_ms.max(self.redirected.progress_ms(session.id()));
             let mut batch = BatchContext::new(session, mode, frame);
             batch.waiting_since_ms = Some(since_ms);
             match waiting {
+                Waiting::Request(request)
+                    if request.access != Access::Read
+                        && has_given_up.get(&batch.reply_to.id()) == Some(&true) =>
+                {
+                    batch.fail(request.ticket, 0, RequestFailure::HeldTooLong);
+                }
                 Waiting::Request(request) => self.route(&mut batch, request),
                 Waiting::Retry(request) => self.retry(&mut batch, request),
             }
@@ -73,11 +94,12 @@ impl RouterActor {
     pub(super) fn check_lease(&mut self) {
         let was_over = self.is_lease_over;
         self.is_lease_over = self.worker.shared.lease.is_over(self.worker.clock.now_us());
-        if was_over && !self.is_lease_over {
-            self.release();
-        }
-        if self.is_lease_over && !was_over {
-            self.reservations.end_all();
+        if was_over != self.is_lease_over {
+            self.publish_holding();
+            match was_over {
+                true => self.release(),
+                false => self.reservations.end_all(),
+            }
         }
     }
 

@@ -36,6 +36,9 @@ impl ActorFuture<RouterActor> for TakeBatches {
 
 /// Routes all batches that wait. Handlers call it if their message must not overtake earlier requests.
 pub(super) fn take_batches(router: &mut RouterActor) {
+    if router.worker.servers.has_outage_news.get() {
+        router.update_outages();
+    }
     let mut batches = std::mem::take(&mut router.batches);
     router.worker.io.batches.take(&mut batches);
     for batch in batches.drain(..) {
@@ -98,6 +101,7 @@ fn direct_route(router: &RouterActor, request: &RouteRequest) -> Option<RouteInd
 /// Whether requests only depend on the route of their slot.
 fn is_direct(router: &RouterActor) -> bool {
     !router.is_lease_over
+        && !router.outages.is_holding()
         && router.own_writes.is_none()
         && router.parking.is_empty()
         && router.redirected.is_empty()

@@ -181,6 +181,9 @@ impl Handler<ReserveSlots> for RouterActor {
                     return Err(RequestFailure::KeysMigrate);
                 }
                 SlotRoute::Migrating(_) => Some(*slot),
+                SlotRoute::Backends(route) if self.outage_of(route).is_some() => {
+                    return Err(RequestFailure::SlotHeld);
+                }
                 SlotRoute::Backends(_) => None,
             };
             let primary =

@@ -6,7 +6,7 @@
 //!
 //! The dashboard renews the expectation. Without renewal it ends, so that a proxy without dashboards uses every server.
 //!
-//! Bounds: one entry per primary. Only new connections and migrations take the lock.
+//! Bounds: one entry per primary. No request takes the lock, except in migrations.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -21,6 +21,8 @@ use tokio::time::Instant;
 pub struct Expectation {
     /// The `run_id` of each primary that is checked.
     pub run_ids: BTreeMap<BackendAddr, String>,
+    /// How long new requests wait for each primary that has a successor, see `router/outages.rs`.
+    pub holds_ms: BTreeMap<BackendAddr, u64>,
     /// The epoch of the leader, and a number that increases in this epoch.
     pub number: (u64, u64),
     /// When it ends.
@@ -71,6 +73,16 @@ impl ExpectedPrimaries {
     /// The `run_id` that a server must have.
     pub(crate) fn run_id_of(&self, addr: &BackendAddr) -> Option<String> {
         self.state().current()?.run_ids.get(addr).cloned()
+    }
+
+    /// How long new requests wait after the loss of a primary. 0: it has no successor.
+    pub(crate) fn hold_ms_of(&self, addr: &BackendAddr) -> u64 {
+        self.state().current().and_then(|it| it.holds_ms.get(addr).copied()).unwrap_or(0)
+    }
+
+    /// Whether they wait for any primary.
+    pub(crate) fn has_holds(&self) -> bool {
+        self.state().current().is_some_and(|it| !it.holds_ms.is_empty())
     }
 
     /// Checks the server of a new connection. The caller sets the time limit.

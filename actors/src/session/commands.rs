@@ -184,6 +184,7 @@ impl Call<'_> {
     /// Access to servers, for commands that run alone.
     fn servers(&self) -> Servers {
         Servers::new(self.worker, &self.links.router, self.client.mode())
+            .for_client(self.client.replies.reply_to())
     }
 
     /// Replies later, with the encoded reply of a function.

@@ -15,7 +15,7 @@ use tokio_util::io::poll_read_buf;
 
 use super::entry::units;
 use super::large_requests::{LARGE_REQUEST_BYTES, take_read};
-use super::{Phase, SessionActor, backlog, handover, replica_link, replies, tracking};
+use super::{Input, Phase, SessionActor, backlog, handover, replica_link, replies, tracking};
 use crate::client::record::ClientRecord;
 use crate::client::window::{
     SlowRecorder, continue_expanding, is_within_read, take_largest_expanded, waits_for_client,
@@ -218,6 +218,7 @@ impl SessionActor {
     #[cold]
     fn watch_blocked_client(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
         if self.cancellable.is_none() {
+            self.watch_held_client(cx);
             return Ok(());
         }
         let Err(reason) = self.read_ahead(cx) else { return Ok(()) };
@@ -227,6 +228,28 @@ impl SessionActor {
         // Earlier replies may have waited to be written together with later ones.
         let _ = self.out.poll_send(cx, &mut self.io);
         Err(reason)
+    }
+
+    /// Notices if a client gives up its last request, although the session takes no further ones now (INVARIANT R-8).
+    fn watch_held_client(&mut self, cx: &mut TaskContext<'_>) {
+        let has_no_input = |input: &Input| input.stalled.is_empty() && input.partial.is_empty();
+        if self.worker.servers.is_holding.get()
+            && self.phase == Phase::Open
+            && !self.input.is_half_closed
+            && has_no_input(&self.input)
+            && self.read_ahead(cx).is_err()
+        {
+            self.input.is_half_closed = true;
+            if has_no_input(&self.input) {
+                self.note_left();
+            }
+        }
+    }
+
+    #[cold]
+    fn note_left(&self) {
+        self.worker.clock.refresh();
+        self.client.replies.note_left(self.worker.clock.now_ms());
     }
 
     /// Reads without taking requests. Fails if the client has closed its side.
@@ -272,8 +295,12 @@ impl SessionActor {
         };
         match read {
             Poll::Pending => return Poll::Pending,
-            Poll::Ready(Err(_)) => return Poll::Ready(Err(CloseReason::ByClient)),
+            Poll::Ready(Err(_)) => {
+                self.note_left();
+                return Poll::Ready(Err(CloseReason::ByClient));
+            }
             Poll::Ready(Ok(0)) => {
+                self.note_left();
                 self.input.is_half_closed = true;
                 return Poll::Ready(Ok(None));
             }

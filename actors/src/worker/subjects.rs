@@ -76,4 +76,8 @@ pub(crate) struct WorkerServers {
     pub(crate) rules_wait_end_ms: Cell<Option<u64>>,
     pub(crate) observers: ScriptObservers,
     pub(crate) gates: Gates,
+    /// A connection has lost its primary, or has tried to connect since. The router resets it.
+    pub(crate) has_outage_news: Cell<bool>,
+    /// Requests may wait in the router, for an outage or for their slot. The router updates it.
+    pub(crate) is_holding: Cell<bool>,
 }

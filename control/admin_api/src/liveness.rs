@@ -1,7 +1,7 @@
 //! What an observer reports about servers: `GET /api/proxy/liveness/{xauth}` of proxies, and
 //! `GET /api/keyway/liveness` of dashboards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use net::liveness::{Ports, silent_ports};
@@ -43,7 +43,12 @@ impl LivenessQuery {
     /// The answer of this process.
     pub async fn answer(&self) -> LivenessReport {
         let ports = if self.admin { Ports::Admin } else { Ports::Servers };
-        LivenessReport { silent: silent_ports(&self.addrs(), ports, LIVENESS_TIMEOUT).await }
+        let errors = silent_ports(&self.addrs(), ports, LIVENESS_TIMEOUT).await;
+        let refused = errors.iter().filter(|(_, error)| error.is_connection_refused());
+        LivenessReport {
+            refused: refused.map(|(addr, _)| addr.clone()).collect(),
+            silent: errors.into_iter().map(|(addr, error)| (addr, error.to_string())).collect(),
+        }
     }
 
     /// The addresses.
@@ -59,4 +64,7 @@ impl LivenessQuery {
 pub struct LivenessReport {
     /// The servers that do not answer this observer, with the reason. All others do.
     pub silent: BTreeMap<String, String>,
+    /// Those of them that refuse connections. Observers before 0.4.0 name none.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub refused: BTreeSet<String>,
 }

@@ -18,4 +18,7 @@ pub struct PrimariesForm {
     /// The last addresses of those that have a name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub addrs: BTreeMap<String, SocketAddr>,
+    /// The primaries that a replica would replace, and how long new requests wait when the proxy has lost one, in milliseconds.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub holds_ms: BTreeMap<String, u64>,
 }

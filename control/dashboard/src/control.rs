@@ -77,6 +77,8 @@ pub(crate) struct Control {
     pub(crate) histories: Histories,
     /// The replicas that confirm keys, by group.
     replicas: RefCell<BTreeMap<u16, Rc<Replicas>>>,
+    /// The primaries for which proxies hold requests during an outage.
+    pub(crate) replaceable: RefCell<BTreeSet<String>>,
     /// Servers in maintenance.
     pub(crate) maintained: RefCell<MaintainedServers>,
     /// What the Sentinels have.
@@ -119,6 +121,7 @@ impl Control {
             losses: Losses::default(),
             histories: Histories::default(),
             replicas: RefCell::default(),
+            replaceable: RefCell::default(),
             maintained: RefCell::default(),
             sentinels: Configuration::default(),
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use config::{FailoverMode, Secret};
+use config::{EarlyFailover, FailoverMode, Secret};
 use coordinator::Timeouts;
 use coordinator::codis3::Dashboard;
 use net::Credentials;
@@ -92,4 +92,22 @@ pub struct FailoverSettings {
     pub after: Duration,
     /// The minimum time between two failovers of a group.
     pub pause: Duration,
+    /// Whether a process that has ended needs no timer.
+    pub early: EarlyFailover,
+    /// How long proxies hold new requests for a primary that a replica would replace.
+    pub hold: Duration,
+}
+
+/// Who sets a longer `failover_after` wants to wait for a restart.
+const EARLY_AFTER_MAX: Duration = Duration::from_secs(5);
+
+impl FailoverSettings {
+    pub(crate) fn is_early(self) -> bool {
+        self.mode == FailoverMode::On
+            && match self.early {
+                EarlyFailover::Auto => self.after <= EARLY_AFTER_MAX,
+                EarlyFailover::On => true,
+                EarlyFailover::Off => false,
+            }
+    }
 }

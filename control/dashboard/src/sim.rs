@@ -41,6 +41,12 @@ pub enum Defect {
     KeptLease,
     /// After a restart of all members, the primary serves whatever its file has (I-8).
     ShorterFile,
+    /// A new leader counts the silence of servers again (F-23).
+    ForgottenSilence,
+    /// A primary that refuses connections is replaced although it feeds its replica (F-24).
+    TrustedRefusal,
+    /// A primary with an append-only file is replaced before it can restart (F-25).
+    UnawaitedFile,
     /// Observers that do not respond are not counted (F-1).
     MajorityOfResponses,
     /// A server counts as silent while the leader is suspended (F-1).

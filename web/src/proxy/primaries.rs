@@ -2,7 +2,7 @@
 //!
 //! The dashboard repeats the request every few seconds, so only changes are logged.
 //!
-//! Bounds: an expectation lasts for at most [`VALID_MAX`].
+//! Bounds: an expectation lasts for at most [`VALID_MAX`], and a hold for [`HOLD_MS_MAX`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use actix_web::HttpRequest;
 use actix_web::web::{Data, Payload};
 use actors::server_state::expected_primaries::Expectation;
 use admin_api::primaries::PrimariesForm;
-use routing::RoutingError;
+use routing::{BackendAddr, RoutingError};
+use slog::info;
 use tokio::time::Instant;
 
 use crate::proxy::admin::Admin;
@@ -22,6 +23,7 @@ use crate::shared::reply::{Refusal, Response};
 use crate::shared::security::log_command;
 
 const VALID_MAX: Duration = Duration::from_secs(3600);
+const HOLD_MS_MAX: u64 = 10_000;
 
 /// Handles the request.
 pub(crate) async fn expect(request: HttpRequest, admin: Data<Admin>, body: Payload) -> Response {
@@ -30,6 +32,11 @@ pub(crate) async fn expect(request: HttpRequest, admin: Data<Admin>, body: Paylo
     form.addrs.iter().for_each(|(server, addr)| net::names::vouch(server, *addr));
     let expectation =
         expectation_of(form).map_err(|error| Refusal::new(format!("body: {error}")))?;
+    let before = admin.shared.expected_primaries.current().map(|old| old.holds_ms);
+    if before.unwrap_or_default() != expectation.holds_ms {
+        let primaries = Vec::from_iter(expectation.holds_ms.keys().map(BackendAddr::as_str));
+        info!(admin.log, "requests wait for a failover of these primaries"; "backends" => primaries.join(","));
+    }
     if admin.shared.expect_primaries(expectation) {
         log_command(&request, &admin.log, "primaries");
     }
@@ -42,7 +49,10 @@ pub(crate) async fn expect(request: HttpRequest, admin: Data<Admin>, body: Paylo
 /// An address is invalid.
 pub fn expectation_of(form: PrimariesForm) -> Result<Expectation, RoutingError> {
     let run_ids = form.run_ids.into_iter().map(|(addr, run_id)| Ok((addr.parse()?, run_id)));
+    let holds_ms =
+        form.holds_ms.into_iter().map(|(addr, ms)| Ok((addr.parse()?, ms.min(HOLD_MS_MAX))));
     Ok(Expectation {
+        holds_ms: holds_ms.collect::<Result<_, RoutingError>>()?,
         run_ids: run_ids.collect::<Result<_, RoutingError>>()?,
         number: form.number,
         until: Instant::now() + Duration::from_millis(form.valid_for_ms).min(VALID_MAX),
@@ -58,6 +68,11 @@ pub fn form_of(expectation: Expectation) -> PrimariesForm {
         run_ids: run_ids.collect(),
         number: expectation.number,
         addrs: BTreeMap::new(),
+        holds_ms: expectation
+            .holds_ms
+            .into_iter()
+            .map(|(addr, ms)| (addr.to_string(), ms))
+            .collect(),
         valid_for_ms: u64::try_from(valid_for.as_millis()).unwrap_or(u64::MAX),
     }
 }

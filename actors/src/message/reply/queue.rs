@@ -6,7 +6,7 @@
 //! Bounds: see [`crate::message::reply`].
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
@@ -19,6 +19,8 @@ pub(super) struct Queue<M> {
     /// The number of messages, which the receiver reads without the lock.
     len: AtomicUsize,
     state: Mutex<State<M>>,
+    /// When the client has closed its connection, by the clock of its worker; 0 before that.
+    pub(super) left_ms: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -39,7 +41,7 @@ impl<M> State<M> {
 impl<M> Queue<M> {
     pub(super) fn new() -> Self {
         let state = Mutex::new(State::new(false));
-        Self { len: AtomicUsize::new(0), state }
+        Self { len: AtomicUsize::new(0), state, left_ms: AtomicU64::new(0) }
     }
 
     #[inline(always)]

@@ -22,12 +22,23 @@ pub(crate) struct Answers {
     pub(crate) responding: usize,
     /// For each server, the observers that it does not answer.
     pub(crate) silent: BTreeMap<String, Vec<String>>,
+    /// For each server, the number of those whose connections it refuses.
+    refused: BTreeMap<String, usize>,
 }
 
 impl Answers {
     /// The number of observers that an address does not answer.
     pub(crate) fn silent_to(&self, addr: &str) -> usize {
         self.silent.get(addr).map_or(0, Vec::len)
+    }
+
+    /// Whether it refuses the connections of most observers.
+    pub(crate) fn refuses_most(&self, addr: &str) -> bool {
+        self.refused_to(addr) * 2 > self.known
+    }
+
+    fn refused_to(&self, addr: &str) -> usize {
+        self.refused.get(addr).copied().unwrap_or_default()
     }
 
     /// The number of observers that it answers.
@@ -69,13 +80,38 @@ pub(crate) async fn ask_observers(
     addrs: &[String],
     ports: Ports,
 ) -> Answers {
-    let ask = async |part| {
-        ask_about(client, observers.clone(), &LivenessQuery::about_ports(part, ports), |_| false)
-            .await
+    ask_until(client, observers, addrs, ports, |_, _| false).await
+}
+
+/// The same for [`Answers::refuses_most`]. It waits for no observer that cannot change that.
+pub(crate) async fn ask_for_refusals(
+    client: &Rc<Proxies>,
+    observers: Observers,
+    addrs: &[String],
+) -> Answers {
+    let is_decided = |answers: &Answers, addr: &str| {
+        let others = answers.responding.saturating_sub(answers.refused_to(addr));
+        answers.refuses_most(addr) || others * 2 >= answers.known
+    };
+    ask_until(client, observers, addrs, Ports::Servers, is_decided).await
+}
+
+async fn ask_until(
+    client: &Rc<Proxies>,
+    observers: Observers,
+    addrs: &[String],
+    ports: Ports,
+    is_decided: impl Fn(&Answers, &str) -> bool,
+) -> Answers {
+    let ask = async |part: &[String]| {
+        let are_decided = |answers: &Answers| part.iter().all(|addr| is_decided(answers, addr));
+        let query = LivenessQuery::about_ports(part, ports);
+        ask_about(client, observers.clone(), &query, are_decided).await
     };
     let joined =
         join_all(addrs.chunks(SERVERS_MAX).map(ask)).await.into_iter().reduce(|mut all, part| {
             all.silent.extend(part.silent);
+            all.refused.extend(part.refused);
             Answers {
                 known: all.known.max(part.known),
                 responding: all.responding.min(part.responding),
@@ -117,7 +153,7 @@ async fn ask_about(
 ) -> Answers {
     let mut questions = JoinSet::new();
     let own = query.clone();
-    questions.spawn_local(async move { (observers.own, Vote::Silent(own.answer().await.silent)) });
+    questions.spawn_local(async move { (observers.own, Vote::Silent(own.answer().await)) });
     for addr in observers.dashboards {
         let (client, query) = (Rc::clone(client), query.clone());
         questions.spawn_local(async move {
@@ -139,9 +175,10 @@ async fn ask_about(
         if let Ok((_, Vote::Unsupported)) = answer {
             answers.known -= 1;
         }
-        let Ok((observer, Vote::Silent(silent))) = answer else { continue };
+        let Ok((observer, Vote::Silent(report))) = answer else { continue };
         answers.responding += 1;
-        for addr in silent.into_keys() {
+        report.refused.into_iter().for_each(|addr| *answers.refused.entry(addr).or_default() += 1);
+        for addr in report.silent.into_keys() {
             answers.silent.entry(addr).or_default().push(observer.clone());
         }
     }

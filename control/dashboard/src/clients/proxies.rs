@@ -7,7 +7,6 @@ pub(crate) mod blocked;
 pub(crate) mod leases;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin_api::auth::{PROOF_HEADER, fleet_proof, proxy_xauth};
@@ -60,8 +59,8 @@ const STATUS_NOT_FOUND: u16 = 404;
 
 /// What an observer reports about servers.
 pub(crate) enum Vote {
-    /// These do not answer it, with the reason.
-    Silent(BTreeMap<String, String>),
+    /// These do not answer it.
+    Silent(LivenessReport),
     /// It does not respond.
     Missing,
     /// It is a `codis-proxy`, which cannot check servers.
@@ -336,24 +335,23 @@ impl Proxies {
         let client = self.client(proxy);
         let answer = timeout(OBSERVER_TIMEOUT, client.ask("liveness/{xauth}", query)).await;
         match answer.map(|body| parse::<LivenessReport>(&body?)) {
-            Ok(Ok(report)) => Vote::Silent(report.silent),
+            Ok(Ok(report)) => Vote::Silent(report),
             Ok(Err(ApiError::Status(STATUS_NOT_FOUND))) => Vote::Unsupported,
             Ok(Err(_)) | Err(_) => Vote::Missing,
         }
     }
 
-    /// The servers that do not answer another dashboard, with the reason. `None`: it does not respond.
+    /// The servers that do not answer another dashboard. `None`: it does not respond.
     pub(crate) async fn silent_to_dashboard(
         &self,
         addr: &str,
         query: &LivenessQuery,
-    ) -> Option<BTreeMap<String, String>> {
+    ) -> Option<LivenessReport> {
         let proof = fleet_proof(&self.product_name, &self.password, &query.addrs());
         let request = self.http.request(Method::GET, &url_of(addr, LIVENESS_PATH));
         let request = request.insert_header((PROOF_HEADER, proof.expose())).query(query).ok()?;
         let response = send(request, Vec::new(), OBSERVER_TIMEOUT).await.ok()?;
-        let report: LivenessReport = parse(&successful(response).ok()?).ok()?;
-        Some(report.silent)
+        parse(&successful(response).ok()?).ok()
     }
 
     /// Reads the slots.

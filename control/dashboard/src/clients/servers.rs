@@ -6,6 +6,7 @@
 //! server.
 
 pub(crate) mod certificates;
+mod presence;
 mod role;
 mod settings;
 pub(crate) mod sync_delay;

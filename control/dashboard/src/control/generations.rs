@@ -20,6 +20,7 @@ use admin_api::SlotForm;
 use admin_api::generation::{Announcement, Generation, GroupMembers, GroupsForm, KeptGroups};
 use admin_api::stats::Stats;
 use coordinator::CoordinatorError;
+use coordinator::codis3::PromotingState;
 use coordinator::codis3::{Group, Proxy};
 use futures_util::future::join_all;
 use routing::durability::{AwaitedGroup, ClientAccess, DurabilityMode};
@@ -382,7 +383,15 @@ impl Control {
             dashboard,
             generations: self.store.generations(),
             placement,
-            targets: self.read(Product::switching_targets),
+            targets: self.read(|product| self.next_primaries(product)),
         });
+    }
+
+    /// The servers on which proxies subscribe before any of them publishes there. In a planned promotion, the old primary repeats
+    /// those messages instead.
+    fn next_primaries(&self, product: &Product) -> Vec<String> {
+        let locked = product.groups().filter(|it| it.promoting.state == PromotingState::Prepared);
+        let successors = locked.filter_map(|group| self.losses.successor(group.id));
+        product.switching_targets().into_iter().chain(successors).collect()
     }
 }

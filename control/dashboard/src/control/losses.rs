@@ -92,6 +92,13 @@ impl Losses {
         records.iter().filter(|record| record.stage != Stage::Pending).cloned().collect()
     }
 
+    /// The replica that is about to replace the dead primary of a group.
+    pub(crate) fn successor(&self, group: u16) -> Option<String> {
+        let records = self.records.borrow();
+        let pending = records.iter().find(|record| record.is_pending_for(group));
+        pending.filter(|record| !record.is_manual).map(|record| record.new.clone())
+    }
+
     /// Whether the promotion of a group may continue without its primary (INVARIANT F-8).
     pub(crate) fn is_accepted(&self, group: u16) -> bool {
         #[cfg(feature = "sim")]

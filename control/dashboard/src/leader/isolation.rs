@@ -59,8 +59,8 @@ async fn may_answer_others(control: &Control, addrs: &[String]) -> bool {
     let dashboards = control.store.dashboards().await.unwrap_or_default();
     let own = &control.settings.model.admin_addr;
     for other in dashboards.iter().filter(|one| one.admin_addr != *own) {
-        let silent = control.proxies.silent_to_dashboard(&other.admin_addr, &query).await;
-        if silent.is_none_or(|silent| silent.len() < addrs.len()) {
+        let report = control.proxies.silent_to_dashboard(&other.admin_addr, &query).await;
+        if report.is_none_or(|report| report.silent.len() < addrs.len()) {
             return true;
         }
     }

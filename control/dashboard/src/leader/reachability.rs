@@ -56,10 +56,10 @@ async fn is_silent_to_one(control: &Control, observers: &Observers, turn: usize)
             .proxies
             .silent_to_dashboard(addr, &query)
             .await
-            .is_some_and(|silent| !silent.is_empty());
+            .is_some_and(|report| !report.silent.is_empty());
     }
     let Some(proxy) = proxies.get(place - dashboards.len()) else { return false };
-    matches!(control.proxies.silent_to_proxy(proxy, &query).await, Vote::Silent(silent) if !silent.is_empty())
+    matches!(control.proxies.silent_to_proxy(proxy, &query).await, Vote::Silent(report) if !report.silent.is_empty())
 }
 
 /// INVARIANT I-6.

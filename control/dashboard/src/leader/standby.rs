@@ -107,6 +107,10 @@ impl Standby {
         self.watch.servers.retain(&[]);
         let (servers, proxies) = (Rc::clone(&control.servers), Rc::clone(&control.proxies));
         let dashboards = self.watch.members.borrow().dashboards.clone();
+        #[cfg(feature = "sim")]
+        if crate::sim::has_defect(crate::sim::Defect::ForgottenSilence) {
+            return (Detector::new(servers, proxies), dashboards);
+        }
         (self.watch.detector.continue_with(servers, proxies), dashboards)
     }
 

@@ -134,7 +134,7 @@ impl Leader {
         control.spawn(reachability::run(shared(), Rc::clone(&self.failover)));
         control.spawn(maintenance::run(shared()));
         control.spawn(sentinels::run(shared(), observer()));
-        control.spawn(expectations::run(shared()));
+        control.spawn(expectations::run(shared(), Rc::clone(&self.failover)));
         control.spawn(min_replicas::run(shared()));
         control.spawn(placement::run(shared(), Rc::clone(&self.operations.rule_turn)));
         control.spawn(Rc::clone(&self.operations.records).run(shared()));

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! detector.rs ──► dead: most observers had no answer for `failover_after` ─┐
+//! ends.rs ──────► ended: most observers are refused ────────────────────────┤
 //! obstacles: the settings, leases, migrations, the pause ──────────────────┴─► compare ──► advice, or a promotion
 //! ```
 //!
@@ -13,6 +14,7 @@
 
 mod dismissals;
 mod drill;
+pub(crate) mod ends;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +27,7 @@ use coordinator::codis3::{Dashboard, Group, PromotingState, Proxy};
 use slog::{info, warn};
 use tokio::time::{Instant, sleep};
 
+use self::ends::Ends;
 use crate::clients::detector::Detector;
 use crate::clients::observer::Observer;
 use crate::clients::observers::Observers;
@@ -59,8 +62,8 @@ struct Takeover {
 pub(crate) struct Failover {
     control: Rc<Control>,
     detector: Detector,
+    pub(crate) ends: Ends,
     observer: Rc<Observer>,
-
     dashboards: RefCell<Vec<Dashboard>>,
     /// Dead primaries that are in the event log, by group.
     advised: RefCell<BTreeMap<u16, String>>,
@@ -75,8 +78,8 @@ impl Failover {
         (detector, dashboards): (Detector, Vec<Dashboard>),
         observer: Rc<Observer>,
     ) -> Self {
-        let (advised, attempts) = Default::default();
-        Self { control, detector, observer, dashboards: dashboards.into(), advised, attempts }
+        let (ends, advised, attempts) = Default::default();
+        Self { control, detector, ends, observer, dashboards: dashboards.into(), advised, attempts }
     }
 
     /// Watches until it is aborted.
@@ -86,6 +89,10 @@ impl Failover {
             return;
         }
         control.spawn(Rc::clone(&self).dismiss_proxies());
+        if control.settings.failover.is_early() {
+            control.spawn(Rc::clone(&self).watch_processes());
+            control.spawn(Rc::clone(&self).confirm_ends());
+        }
         let failover = Rc::clone(&self);
         control.spawn(async move {
             loop {
@@ -120,6 +127,20 @@ impl Failover {
             }));
         }
         all
+    }
+
+    /// The primaries that a replica would replace by itself, or of which a new leader does not know that yet.
+    pub(crate) fn replaceable_primaries(&self) -> BTreeSet<String> {
+        let is_replaceable = |(id, one): &(u16, Comparison)| {
+            (one.candidate.is_ok() || is_unasked(one))
+                && one.obstacle.is_none()
+                && self.obstacle(*id, || obstacle_if_dead(&self.control, *id, None)).is_none()
+        };
+        self.compare(None)
+            .into_iter()
+            .filter(is_replaceable)
+            .map(|(_, one)| one.lineage.primary)
+            .collect()
     }
 
     /// The primaries without an answer.
@@ -160,8 +181,8 @@ impl Failover {
     pub(crate) fn advise(&self, group: u16, compared: &Comparison) {
         let control = &self.control;
         let addr = &compared.lineage.primary;
-        let Some(silence) = self.detector.silence(addr).filter(|_| self.dead_for(addr).is_some())
-        else {
+        let silence = self.detector.silence(addr).filter(|_| self.dead_for(addr).is_some());
+        if silence.is_none() && !compared.has_ended {
             if compared.primary == PrimaryState::Serving && self.detector.silence(addr).is_none() {
                 self.attempts.borrow_mut().retain(|id, last| *id != group || last.ended.is_none());
                 if self.advised.borrow_mut().remove(&group).as_ref() == Some(addr) {
@@ -169,17 +190,19 @@ impl Failover {
                 }
             }
             return;
-        };
-        let is_early =
-            compared.replicas.iter().any(|(_, verdict)| *verdict == ReplicaState::Unasked);
-        if is_early || self.advised.borrow_mut().insert(group, addr.clone()).as_ref() == Some(addr)
+        }
+        if is_unasked(compared)
+            || self.advised.borrow_mut().insert(group, addr.clone()).as_ref() == Some(addr)
         {
             return;
         }
         let (candidate, obstacle) =
             (compared.candidate.as_ref().ok(), self.hindrance(group, compared));
-        warn!(control.log, "a primary is dead"; "group" => group, "primary" => addr,
-            "observers" => format!("{} of {}", silence.silent_for(Duration::ZERO), silence.observers()),
+        let observers = silence.map_or_else(
+            || "most are refused".to_owned(),
+            |silence| format!("{} of {}", silence.silent_for(Duration::ZERO), silence.observers()),
+        );
+        warn!(control.log, "a primary is dead"; "group" => group, "primary" => addr, "observers" => observers,
             "replica" => candidate.map(|one| &one.addr), "obstacle" => &obstacle);
         let advice =
             candidate.filter(|_| obstacle.is_some()).map(|one| format!(": promote {}", one.addr));
@@ -251,9 +274,12 @@ impl Failover {
         let dead_for = self.dead_for(addr).or_else(|| loading_for(control, group.id, addr));
         let repairs_roles = control.settings.failover.mode != FailoverMode::Off
             && sentinels::responsible(control).is_none();
-        let mut mandate = Mandate { repairs_roles, dead_for, ..Mandate::default() };
-        if has_obstacles || dead_for.is_some() {
+        let end = self.end_of_primary(group);
+        let is_refusing = end.is_some();
+        let mut mandate = Mandate { repairs_roles, dead_for, is_refusing, ..Mandate::default() };
+        if has_obstacles || dead_for.is_some() || is_refusing {
             let observers = self.detector.silence(addr).as_ref().map(Silence::observers);
+            let observers = end.map(|end| end.observers).or(observers);
             mandate.obstacle_if_lost = self.obstacle(group.id, || None);
             mandate.obstacle_if_dead =
                 self.obstacle(group.id, || obstacle_if_dead(control, group.id, observers));
@@ -303,13 +329,19 @@ impl Failover {
     }
 }
 
-/// For how long a restarted primary has been loading its files, if that is as long as a dead one is silent.
+/// For how long a restarted primary has been loading its files, if that is as long as a dead one is silent. With durable
+/// writes it would yield afterwards, so nothing waits for it.
 fn loading_for(control: &Control, group: u16, addr: &str) -> Option<Duration> {
     let last = control.servers.last();
     let state = last.get(addr)?.state.as_ref().filter(|state| state.is_loading)?;
-    (state.uptime >= control.settings.failover.after
-        && state.run_id != control.histories.of(group).run_id)
-        .then_some(state.uptime)
+    let failover = control.settings.failover;
+    let is_due = state.uptime >= failover.after || (failover.is_early() && control.is_durable());
+    (is_due && state.run_id != control.histories.of(group).run_id).then_some(state.uptime)
+}
+
+/// Whether a replica has not been asked yet.
+fn is_unasked(compared: &Comparison) -> bool {
+    compared.replicas.iter().any(|(_, verdict)| *verdict == ReplicaState::Unasked)
 }
 
 /// What only prevents the failover of a primary that does not answer. Its silence may be an error.

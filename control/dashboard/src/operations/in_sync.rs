@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! outside ── it keeps up ──► joining ── all proxies wait for it, and then it has the primary's offset ──► member
-//!    ▲──────────────────────────┴──────── behind for `failover_after`, restarted, or synchronizing ───────────┘
+//!    ▲──────────────────────────┴──────── behind for `failover_after`, ended, restarted, or synchronizing ────┘
 //! ```
 //!
 //! Invariants:
@@ -10,7 +10,7 @@
 //! I-4 a replica becomes a member only when all proxies wait for it, and it has all writes that were acknowledged before.
 //! I-6 that answer may be one to a proxy. But no member leaves while most responding observers report the primary silent.
 //!
-//! Bounds: one change per [`PERIOD`] and group. [`watch`] waits for no update of a proxy, so a silent proxy delays only joins.
+//! Bounds: one change per round and group; a round follows [`PERIOD`] or a change of the product. [`watch`] waits for no update of a proxy, so a silent proxy delays only joins.
 
 mod membership;
 mod witnesses;
@@ -20,8 +20,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::codis3::Group;
+use futures_util::future::join_all;
 use routing::durability::DurabilityMode;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::membership::{GroupView, Marks};
 use self::witnesses::Witnesses;
@@ -30,11 +31,15 @@ use crate::clients::observers::silent_to_most;
 use crate::control::replicas::have_all;
 use crate::control::{Control, histories};
 use crate::operations::failover::Failover;
+use crate::operations::failover::ends::Ends;
 use crate::problem::Problem;
 use crate::product::durability::InSyncSet;
 use crate::product::{Comparison, Mandate, PrimaryState, ProductChange, is_promoting};
 
 const PERIOD: Duration = Duration::from_millis(200);
+
+/// The least pause between two rounds.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
 
 /// A set that should be stored.
 struct SetChange {
@@ -65,14 +70,17 @@ pub(crate) async fn watch(control: Rc<Control>, observer: Rc<Observer>, failover
             groups.clear();
             control.changed.notified().await;
         }
-        let changes =
-            observer.read(|last| due_changes(&control, &Witnesses::of(last), &mut groups));
+        let (changed, begun) = (control.changed.notified(), Instant::now());
+        let changes = observer
+            .read(|last| due_changes(&control, &Witnesses::of(last), &failover.ends, &mut groups));
+        // With hundreds of groups, the other tasks still get most of the time.
+        let pause = (begun.elapsed() * 8).clamp(PAUSE_MIN, PERIOD);
         // INVARIANT I-6: the replica may be the healthy side.
         let shrinking = changes.iter().filter(|change| change.removes_member());
         let primaries =
             Vec::from_iter(shrinking.map(|change| change.compared.lineage.primary.clone()));
         let silent = silent_to_most(&control.proxies, &failover.observers(), &primaries).await;
-        for SetChange { compared, old, new } in changes {
+        let apply = async |SetChange { compared, old, new }| {
             let lineage = &compared.lineage;
             // INVARIANT I-3: the last answer may be older than the end of the primary.
             let still_runs = async || {
@@ -86,8 +94,10 @@ pub(crate) async fn watch(control: Rc<Control>, observer: Rc<Observer>, failover
             if !silent.contains(&lineage.primary) && (is_witnessed || still_runs().await) {
                 store(&control, lineage.group, &lineage.primary, &old, new).await;
             }
-        }
-        sleep(PERIOD).await;
+        };
+        join_all(changes.into_iter().map(apply)).await;
+        // After a promotion, writes wait until the old primary has left.
+        let _ = tokio::join!(sleep(pause), timeout(PERIOD, changed));
     }
 }
 
@@ -95,13 +105,14 @@ pub(crate) async fn watch(control: Rc<Control>, observer: Rc<Observer>, failover
 fn due_changes(
     control: &Control,
     witnesses: &Witnesses<'_>,
+    ends: &Ends,
     groups: &mut BTreeMap<u16, GroupWatch>,
 ) -> Vec<SetChange> {
     let mut earlier = std::mem::take(groups);
     let change = |(id, compared): (u16, Comparison)| {
         let group = control
             .read(|product| product.group(id).filter(|_| !is_promoting(product, id)).cloned())?;
-        let view = GroupView::of(control, witnesses, &compared)?;
+        let view = GroupView::of(control, witnesses, ends, &compared)?;
         let watch = groups.entry(id).or_insert(earlier.remove(&id).unwrap_or_default());
         let old = control.read(|product| product.durability().set_of(id));
         let new = view.next_set(&group, &old, &mut watch.marks);
@@ -183,9 +194,12 @@ pub(crate) async fn deliver(control: Rc<Control>) {
             }
             delivered = Some(current.clone());
         }
-        if control.read(|product| *product.durability() == current) {
-            sleep(PERIOD).await;
-        }
+        let changed = async {
+            while control.read(|product| *product.durability() == current) {
+                control.changed.notified().await;
+            }
+        };
+        let _ = timeout(PERIOD, changed).await;
     }
 }
 

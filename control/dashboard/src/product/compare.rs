@@ -15,6 +15,7 @@
 //! | `latest.rs`   | who has the latest writes after a power failure?     |
 //! | `members.rs`  | does each other server follow it, and may it?        |
 //! | `choice.rs`   | which replica takes over?                            |
+//! | `ended.rs`    | may it do that without the timer?                    |
 //!
 //! Invariants:
 //! F-12 a server only gets the order to follow a primary that answers and has the group's data.
@@ -22,6 +23,7 @@
 
 mod catch_up;
 mod choice;
+mod ended;
 mod files;
 mod latest;
 mod members;
@@ -60,6 +62,8 @@ pub(crate) struct Mandate {
     pub(crate) repairs_roles: bool,
     /// For how long the primary has been silent, if it is dead, or has been loading after a restart.
     pub(crate) dead_for: Option<Duration>,
+    /// The primary refuses the connections of most observers, and the replicas have been asked since.
+    pub(crate) is_refusing: bool,
     /// Why no replica replaces a dead primary.
     pub(crate) obstacle_if_dead: Option<String>,
     /// The same for one that has returned without its data.
@@ -124,6 +128,8 @@ pub(crate) struct Comparison {
     pub(crate) latest: Option<Latest>,
     /// Why the candidate does not take over by itself.
     pub(crate) obstacle: Option<String>,
+    /// The process of the primary has ended, and the candidate takes over without the timer.
+    pub(crate) has_ended: bool,
     pub(crate) steps: Vec<RoleStep>,
 }
 
@@ -168,8 +174,9 @@ pub(crate) fn compare<'a>(scene: &'a Scene<'a>, lineage: &Lineage) -> Option<Com
     let candidate =
         latest.as_ref().map_or_else(|| it.choose(&primary), |latest| Ok(latest.candidate.clone()));
     let obstacle = it.obstacle(&primary);
-    let steps =
-        it.steps(&primary, &replicas, candidate.as_ref().ok().filter(|_| obstacle.is_none()));
+    let successor = candidate.as_ref().ok().filter(|_| obstacle.is_none());
+    let has_ended = successor.is_some_and(|candidate| it.may_replace_early(&primary, candidate));
+    let steps = it.steps(&primary, &replicas, successor, has_ended);
     let addrs = || scene.group.servers.iter().map(|server| &server.addr);
     let extents = addrs().filter_map(|addr| Some((addr.clone(), it.extent(addr)?))).collect();
     let current = addrs().filter(|addr| it.currency(addr).is_ok()).cloned().collect();
@@ -183,6 +190,7 @@ pub(crate) fn compare<'a>(scene: &'a Scene<'a>, lineage: &Lineage) -> Option<Com
         candidate,
         latest,
         obstacle,
+        has_ended,
         steps,
     })
 }
@@ -267,9 +275,10 @@ impl<'a> Comparing<'a> {
         primary: &PrimaryState,
         replicas: &[(String, ReplicaState)],
         successor: Option<&Candidate>,
+        has_ended: bool,
     ) -> Vec<RoleStep> {
         let mandate = self.scene.mandate;
-        let is_dead = mandate.dead_for.is_some();
+        let is_dead = mandate.dead_for.is_some() || has_ended;
         let successor = successor.filter(|_| is_dead || *primary == PrimaryState::Lost);
         // A dead primary may restart at any time, also during its failover.
         let may_restart = is_dead && mandate.repairs_roles;

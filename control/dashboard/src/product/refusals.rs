@@ -40,6 +40,11 @@ impl Software {
         }
     }
 
+    /// Whether a primary waits for its replicas before it stops.
+    pub(crate) fn awaits_replicas(&self) -> bool {
+        self.redis >= Some((7, 0))
+    }
+
     pub(crate) fn modules(&self) -> impl Iterator<Item = &str> {
         self.modules.keys().map(String::as_str)
     }

@@ -1,6 +1,7 @@
 //! The tests: many seeds, one seed twice, and defects.
 
 mod durable;
+mod ends;
 mod hot_reads;
 mod outages;
 mod restarts;

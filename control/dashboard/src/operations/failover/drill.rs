@@ -11,8 +11,9 @@ use crate::order::OrderResult;
 use crate::problem::Problem;
 use crate::product::{Candidate, Comparison, PrimaryState, Refusal};
 
-/// The time from the last check until the new primary serves requests: that for a primary that hangs.
-const SWITCH_TIME: Duration = Duration::from_secs(4);
+/// What a failover needs beside its timers: if the port is closed, and if each question has to time out.
+const SWITCH_TIME: Duration = Duration::from_secs(1);
+const SILENT_SWITCH_TIME: Duration = Duration::from_secs(4);
 
 /// The time limit for the current state of a server.
 const STATE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -64,13 +65,10 @@ impl Failover {
                 ));
                 let obstacle =
                     self.obstacle(group, || obstacle_if_dead(control, group, Some(answers.known)));
-                let after = control.settings.failover.after;
                 let has_store = problems.iter().all(|one| one.kind != "store");
-                lines.push(match compared.obstacle.clone().or(obstacle) { None if !has_store => "- but only when the store takes its writes".to_owned(),
-                    None => format!(
-                        "- requests would fail or wait for up to {}; longer if a proxy does not answer either",
-                        config::duration_text(after + SWITCH_TIME)
-                    ),
+                lines.push(match compared.obstacle.clone().or(obstacle) {
+                    None if !has_store => "- but only when the store takes its writes".to_owned(),
+                    None => times(control, &compared),
                     Some(reason) => format!("- but not by itself: {reason}"),
                 });
             }
@@ -87,6 +85,33 @@ impl Failover {
         lines.push("nothing was changed".to_owned());
         Ok(OrderResult::Text(lines.join("\n")))
     }
+}
+
+/// How long the group would take no writes.
+fn times(control: &Control, compared: &Comparison) -> String {
+    let (failover, lineage) = (control.settings.failover, &compared.lineage);
+    let recents = control.servers.recents();
+    let last = recents.of(&lineage.primary, &lineage.run_id);
+    let saves_nothing =
+        control.is_durable() || last.is_some_and(|it| it.keeps_no_more_than_replicas());
+    let timer = if failover.is_early() && saves_nothing { Duration::ZERO } else { failover.after };
+    let text = |time: Duration| {
+        config::duration_text(Duration::from_secs(
+            time.as_millis().div_ceil(1000).try_into().unwrap_or(u64::MAX),
+        ))
+    };
+    let machine = match control.leases.are_possible() {
+        true => format!(
+            "{} after the loss of its machine",
+            text(failover.after.max(control.leases.time_to_end()) + SILENT_SWITCH_TIME)
+        ),
+        false => "until you act if its machine is lost with a proxy or this dashboard".to_owned(),
+    };
+    format!(
+        "- requests would fail or wait for up to {} after a crash, {} after a hang, and {machine}",
+        text(timer + SWITCH_TIME),
+        text(failover.after + SILENT_SWITCH_TIME)
+    )
 }
 
 /// What the candidate lacks.

@@ -11,6 +11,7 @@ use super::witnesses::{Progress, Reach, Witnesses};
 use crate::clients::servers::LastAnswer;
 use crate::control::Control;
 use crate::events::now;
+use crate::operations::failover::ends::Ends;
 use crate::product::durability::InSyncSet;
 use crate::product::{Comparison, PrimaryState, ServerState, Sight};
 
@@ -30,6 +31,7 @@ pub(super) struct Mark {
 pub(super) struct GroupView<'v> {
     control: &'v Control,
     witnesses: &'v Witnesses<'v>,
+    ends: &'v Ends,
     compared: &'v Comparison,
     pub(super) primary: Progress,
 }
@@ -38,6 +40,7 @@ impl<'v> GroupView<'v> {
     pub(super) fn of(
         control: &'v Control,
         witnesses: &'v Witnesses<'v>,
+        ends: &'v Ends,
         compared: &'v Comparison,
     ) -> Option<Self> {
         let lineage = &compared.lineage;
@@ -48,7 +51,7 @@ impl<'v> GroupView<'v> {
                 .filter(|seen| seen.is_primary && seen.run_id == lineage.run_id)?,
             _ => return None,
         };
-        Some(Self { control, witnesses, compared, primary })
+        Some(Self { control, witnesses, ends, compared, primary })
     }
 
     pub(super) fn next_set(&self, group: &Group, old: &InSyncSet, marks: &mut Marks) -> InSyncSet {
@@ -81,7 +84,7 @@ impl<'v> GroupView<'v> {
         marks: &mut Marks,
         set: &mut InSyncSet,
     ) {
-        let Self { control, witnesses, compared, primary } = self;
+        let Self { control, witnesses, compared, primary, .. } = self;
         let addr = &replica.addr;
         let after = control.settings.failover.after;
         let reach = witnesses.reach(&compared.lineage.primary, addr);
@@ -107,6 +110,7 @@ impl<'v> GroupView<'v> {
                 has_restarted
                     || (answer.silent_for(primary.seen) >= after && progress.is_none())
                     || was_just_replaced(control, addr)
+                    || self.has_ended(addr)
             }
             Sight::Unasked => false,
         };
@@ -123,6 +127,18 @@ impl<'v> GroupView<'v> {
         {
             set.joining.insert(addr.clone(), state.run_id.clone());
         }
+    }
+
+    /// Whether a replica refuses most observers, and the primary has since counted only the others. The addresses that it lists
+    /// may differ from those of the product.
+    fn has_ended(&self, addr: &str) -> bool {
+        let Some(end) = self.ends.of(addr) else { return false };
+        let (last, primary) = (self.control.servers.last(), &self.compared.lineage.primary);
+        let others =
+            self.compared.replicas.iter().filter_map(|(other, _)| last.get(other)?.state.as_ref());
+        let connected = others.filter(|state| state.follows(primary) && state.is_linked()).count();
+        let answer = last.get(primary).filter(|answer| answer.observed.seen >= end.since);
+        answer.and_then(|it| it.state.as_ref()).is_some_and(|it| it.replicas.len() <= connected)
     }
 }
 

@@ -1,11 +1,11 @@
-//! Sends all proxies the run ids of the primaries that they may use.
+//! Sends all proxies the run ids of the primaries that they may use, and for which of them requests wait during an outage.
 //!
 //! A proxy sends no requests to a primary with another run id, until this leader has accepted the new process or has
 //! replaced it. The expectation ends without renewal, so that proxies use every server while all dashboards are lost.
 //!
 //! Bounds: one request per proxy for each change and each [`RENEWAL_PERIOD`], for at most two seconds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,8 +15,12 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::control::Control;
 use crate::control::histories::expected_primaries;
+use crate::operations::failover::Failover;
 
 const RENEWAL_PERIOD: Duration = Duration::from_secs(2);
+
+/// How often the leader checks which primaries have a successor.
+const SUCCESSOR_PERIOD: Duration = Duration::from_millis(500);
 
 /// An expectation lasts for so much longer than the session of a leader that has crashed: the next one renews it.
 const ELECTION_TIME: Duration = Duration::from_secs(5);
@@ -25,12 +29,19 @@ const ELECTION_TIME: Duration = Duration::from_secs(5);
 const VALID_MIN: Duration = Duration::from_secs(20);
 
 /// Sends changes and renewals until it is aborted.
-pub(crate) async fn run(control: Rc<Control>) {
-    let (mut sent, mut renewal) = (BTreeMap::new(), Instant::now());
+pub(crate) async fn run(control: Rc<Control>, failover: Rc<Failover>) {
+    let (mut sent, mut renewal, mut check) = (BTreeMap::new(), Instant::now(), Instant::now());
     loop {
         let changed = control.changed.notified();
         let expected = expected_primaries(&control);
-        let is_time = Instant::now() >= renewal;
+        let mut is_time = Instant::now() >= renewal;
+        if Instant::now() >= check {
+            check = Instant::now() + SUCCESSOR_PERIOD;
+            let holds = !expected.is_empty() && !control.settings.failover.hold.is_zero();
+            let replaceable =
+                if holds { failover.replaceable_primaries() } else { BTreeSet::new() };
+            is_time |= control.replaceable.replace(replaceable) != *control.replaceable.borrow();
+        }
         if is_time {
             renewal = Instant::now() + RENEWAL_PERIOD;
         }
@@ -43,7 +54,7 @@ pub(crate) async fn run(control: Rc<Control>) {
             }
             sent = expected;
         }
-        let _ = timeout_at(renewal, changed).await;
+        let _ = timeout_at(renewal.min(check), changed).await;
     }
 }
 
@@ -63,5 +74,8 @@ fn form(control: &Control, run_ids: BTreeMap<String, String>) -> PrimariesForm {
         .keys()
         .filter_map(|server| Some((server.clone(), net::names::last_addr(server)?)))
         .collect();
-    PrimariesForm { run_ids, addrs, number: control.next_update(), valid_for_ms }
+    let hold_ms = u64::try_from(control.settings.failover.hold.as_millis()).unwrap_or_default();
+    let holds_ms =
+        control.replaceable.borrow().iter().map(|addr| (addr.clone(), hold_ms)).collect();
+    PrimariesForm { run_ids, addrs, holds_ms, number: control.next_update(), valid_for_ms }
 }

@@ -1,5 +1,6 @@
 //! Tests for `compare.rs`: a group whose servers are described by their INFO.
 
+mod ended;
 mod latest;
 mod refusals;
 mod restarts;

@@ -4,7 +4,7 @@
 //! update of an older leader after one of a newer leader.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -220,9 +220,11 @@ impl Site {
             }
             "primaries" => {
                 let form: PrimariesForm = serde_json::from_slice(&request.body).unwrap();
-                let run_ids = form.run_ids.into_iter();
+                assert!(form.valid_for_ms >= 20_000, "it outlasts an election");
+                let (run_ids, holds_ms) = (form.run_ids.into_iter(), form.holds_ms.into_iter());
                 proxy.expect_primaries(Expectation {
                     run_ids: run_ids.map(|(addr, id)| (addr.parse().unwrap(), id)).collect(),
+                    holds_ms: holds_ms.map(|(addr, ms)| (addr.parse().unwrap(), ms)).collect(),
                     number: form.number,
                     until: Instant::now() + Duration::from_millis(form.valid_for_ms),
                 });
@@ -273,16 +275,25 @@ impl Site {
         let mut silent: BTreeMap<String, String> =
             servers.map(|addr| (addr.to_owned(), "silent".to_owned())).collect();
         if self.defect == Some(Defect::SingleObserver) {
-            return LivenessReport { silent };
+            return LivenessReport { silent, refused: BTreeSet::new() };
         }
         for _ in 0..10 {
             silent.retain(|addr, _| !self.answers(addr, process));
-            if silent.is_empty() {
+            if silent.keys().all(|addr| self.refuses(addr, process)) {
                 break;
             }
             pause(100).await;
         }
-        LivenessReport { silent }
+        let refused = silent.keys().filter(|addr| self.refuses(addr, process)).cloned().collect();
+        LivenessReport { silent, refused }
+    }
+
+    /// Whether the machine of a server, or a firewall, refuses the connections of a process.
+    fn refuses(&self, addr: &str, process: usize) -> bool {
+        self.network.server(addr).is_some_and(|server| match self.reaches(process, server.index) {
+            true => server.is_stopped(),
+            false => self.firewall.rejects.get(),
+        })
     }
 
     /// Whether a server, a dashboard, or the admin API of a proxy answers a process.

@@ -81,6 +81,7 @@ impl Site {
         // With a restart, a member must survive, and a leader must keep it from following the new process.
         let restarts = random.percent(25)
             && overview.product.durability().replicas(group).count() == servers.len() - 1;
+        let crashes = !restarts && random.percent(40);
         self.has_faults.set(!restarts && random.percent(50));
         if self.has_faults.get() {
             self.break_dashboard(random.choose(&self.dashboards), random.below(8000));
@@ -94,6 +95,8 @@ impl Site {
         if restarts {
             primary.stop(*random.choose(&[Disk::Empty, Disk::Old]));
             primary.start_again(Start::Primary).await;
+        } else if crashes {
+            primary.stop(Disk::Current);
         } else {
             primary.become_unreachable(true);
             primary.is_isolated.set(true);
@@ -103,6 +106,9 @@ impl Site {
         self.has_faults.set(false);
         primary.is_isolated.set(false);
         primary.become_unreachable(false);
+        if crashes {
+            primary.start_again(Start::Primary).await;
+        }
         pause(13_000).await;
     }
 

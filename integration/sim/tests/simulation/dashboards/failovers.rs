@@ -50,7 +50,9 @@ pub(super) fn settings(
         _ => course == Course::Fixed(Scenario::TwoDeaths) && defect != Some(Defect::NoPause),
     };
     let pause = if has_pause { PAUSE } else { Duration::ZERO };
-    FailoverSettings { mode, after: Duration::from_secs(seconds), pause }
+    let default = config::DashboardConfig::default();
+    let (early, hold) = (default.failover_early, default.failover_hold);
+    FailoverSettings { mode, after: Duration::from_secs(seconds), pause, early, hold }
 }
 
 impl Site {

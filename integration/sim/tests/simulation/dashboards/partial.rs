@@ -2,7 +2,7 @@
 //!
 //! The history must be linearizable, and the group must take writes again while the fault lasts.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -24,7 +24,7 @@ use crate::world::pause;
 const RECOVERY_MS: u64 = 30_000;
 
 /// Dashboards and proxies ask each server several times within this time.
-const SETTLE_MS: u64 = 3000;
+pub(super) const SETTLE_MS: u64 = 3000;
 
 /// What fails in the first group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,11 +53,15 @@ pub(super) enum Port {
 
 /// The connections that are dropped, by the process that opens them.
 #[derive(Default)]
-pub(super) struct Firewall(RefCell<BTreeSet<(usize, Port)>>);
+pub(super) struct Firewall {
+    rules: RefCell<BTreeSet<(usize, Port)>>,
+    /// It refuses them instead.
+    pub(super) rejects: Cell<bool>,
+}
 
 impl Firewall {
     pub(super) fn drops(&self, process: usize, port: Port) -> bool {
-        self.0.borrow().contains(&(process, port))
+        self.rules.borrow().contains(&(process, port))
     }
 }
 
@@ -158,16 +162,20 @@ impl Site {
         tokio::join!(short.start_again(Start::Rewritten), whole.start_again(Start::Rewritten));
     }
 
-    fn drop_connections(&self, processes: impl IntoIterator<Item = usize>, ports: &[Port]) {
+    pub(super) fn drop_connections(
+        &self,
+        processes: impl IntoIterator<Item = usize>,
+        ports: &[Port],
+    ) {
         for process in processes {
-            self.firewall.0.borrow_mut().extend(ports.iter().map(|port| (process, *port)));
+            self.firewall.rules.borrow_mut().extend(ports.iter().map(|port| (process, *port)));
         }
         for server in &self.network.servers {
             server.cut_unreachable(|process| self.reaches(process, server.index));
         }
     }
 
-    async fn expect_writes(&self, proxy: usize) {
+    pub(super) async fn expect_writes(&self, proxy: usize) {
         self.expect_service(proxy, "SET", || self.new_write()).await;
     }
 
@@ -184,12 +192,12 @@ impl Site {
         }
     }
 
-    fn new_write(&self) -> Action {
+    pub(super) fn new_write(&self) -> Action {
         Action::Write(self.stage.world.event(format_args!("a new value")).to_string())
     }
 
     /// Each request has its own client, because some run at the same time.
-    async fn send(&self, proxy: usize, name: &str, action: Action) -> bool {
+    pub(super) async fn send(&self, proxy: usize, name: &str, action: Action) -> bool {
         let number = self.stage.history.operations()[KEY].len() as u64;
         let client = Client::new(number, Rc::clone(&self.stage));
         client.send_one(&self.stage.proxies[proxy], name, KEY, action).await

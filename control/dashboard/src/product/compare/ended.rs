@@ -1,0 +1,38 @@
+//! Whether a primary that refuses connections is replaced before `failover_after`.
+//!
+//! Invariants:
+//! F-24 a primary has ended if most observers were refused twice, and afterwards no replica is connected to it.
+//! F-25 it is only replaced early if its quick restart would save no acknowledged write.
+
+use super::{Candidate, Comparing, PrimaryState};
+use crate::product::recent::Recent;
+use crate::product::server_state::ServerState;
+
+impl Comparing<'_> {
+    pub(super) fn may_replace_early(&self, primary: &PrimaryState, candidate: &Candidate) -> bool {
+        self.scene.mandate.is_refusing
+            && *primary == PrimaryState::Silent
+            && !self.answering().any(|(_, state)| self.is_fed_by_primary(state))
+            && self.restart_saves_nothing(candidate)
+    }
+
+    /// INVARIANT F-24. The idle time of a link has only whole seconds, so F-2 cannot see this.
+    fn is_fed_by_primary(&self, state: &ServerState) -> bool {
+        #[cfg(feature = "sim")]
+        if crate::sim::has_defect(crate::sim::Defect::TrustedRefusal) {
+            return false;
+        }
+        state.is_linked() && !self.others.iter().any(|one| state.follows(&one.addr))
+    }
+
+    /// INVARIANT F-25. With durable writes, the candidate has all of them, and a restarted primary would yield to it.
+    fn restart_saves_nothing(&self, candidate: &Candidate) -> bool {
+        #[cfg(feature = "sim")]
+        if crate::sim::has_defect(crate::sim::Defect::UnawaitedFile) {
+            return true;
+        }
+        self.scene.members.is_some()
+            || (self.recent().is_some_and(Recent::keeps_no_more_than_replicas)
+                && self.has_last_writes(&candidate.addr))
+    }
+}

@@ -1,0 +1,45 @@
+//! A primary that refuses connections, before `failover_after`.
+
+use super::*;
+
+/// The primary has reported this last, and refuses most observers now.
+fn refusing(offset: u64, fields: &str) -> World {
+    let mut world = World::new();
+    world.set(P, primary("p1", "a", offset, fields)).look();
+    world.mandate.is_refusing = true;
+    world
+}
+
+fn is_replaced(world: &mut World) -> bool {
+    world.steps().contains(&take_over(R))
+}
+
+#[test]
+fn it_is_replaced_only_if_its_restart_would_save_nothing() {
+    for (offset, fields, expected) in [
+        (500, "", true),
+        (500, "aof_enabled:1 aof_current_size:9000", false),
+        (500, "redis_version:6.2.14", false),
+        (501, "", false),
+    ] {
+        let mut world = refusing(offset, fields);
+        match expected {
+            true => assert!(is_replaced(world.kill())),
+            false => assert_eq!(world.kill().steps(), [], "{offset} {fields}"),
+        }
+        assert!(is_replaced(refusing(offset, fields).make_durable().kill()), "{offset} {fields}");
+    }
+}
+
+#[test]
+fn it_stays_while_any_replica_is_connected_to_it() {
+    let mut world = refusing(500, "");
+    assert_eq!(world.kill().set(S, replica("s1", "a", 500, UP)).steps(), []);
+    let chained = replica("s1", "a", 500, &format!("{UP} master_host:r"));
+    assert!(is_replaced(world.set(S, chained)));
+}
+
+#[test]
+fn an_obstacle_leaves_everything_to_the_timer() {
+    assert_eq!(refusing(500, "").kill().advise().steps(), []);
+}
