@@ -167,6 +167,15 @@ impl Network {
         self.host(from).run(&rule(to, "sport"));
     }
 
+    /// Refuses all connections of the machines to a port. `resets`: also the open ones end, instead of hanging.
+    pub fn reject(&self, machine: usize, port: u16, resets: bool) {
+        note_fault();
+        let answer = if resets { "with tcp reset" } else { "" };
+        self.host(machine).run(&format!(
+            "nft add rule ip faults input ip saddr != 127.0.0.1 tcp dport {port} reject {answer}"
+        ));
+    }
+
     /// Ends all cuts.
     pub fn repair(&self) {
         self.hosts.iter().for_each(|host| host.run("nft flush chain ip faults input"));

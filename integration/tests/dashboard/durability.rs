@@ -6,6 +6,7 @@ mod held_replies;
 mod power_failures;
 mod refusals;
 mod scene;
+mod short_outages;
 
 use std::time::Duration;
 

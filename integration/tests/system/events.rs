@@ -39,11 +39,14 @@ pub(crate) const EVENTS: &[(&str, usize, Begin)] = &[
     ("machine:deaf-replaced", 16, |it| it.replace_deaf_machine()),
     ("machine:isolated", 4, |it| it.isolate()),
     ("machine:reboot", 14, |it| it.reboot()),
+    ("machine:stop-servers", 8, |it| it.stop_servers()),
     ("machine:power", 6, |it| it.cut_power()),
     ("machine:power-of-all", 14, |it| it.cut_all_power()),
     ("primary:disconnect", 2, |it| it.disconnect()),
     ("primary:kill-with-another", 2, |it| it.kill_two()),
     ("primary:kill", 6, |it| it.kill(it.primary(), false)),
+    ("primary:restart", 3, |it| it.restart_primary()),
+    ("primary:rejected", 8, |it| it.reject_primary()),
     ("primary:kill-twice", 2, |it| it.kill_twice()),
     ("primary:kill-ahead", 10, |it| it.kill_ahead()),
     ("primary:wipe", 8, |it| it.kill(it.primary(), true)),
@@ -275,10 +278,14 @@ impl<'a> Scene<'a> {
         self.kill(Victim::Server(self.primaries[(self.group + 1) % self.primaries.len()]), false);
     }
 
-    /// The primary crashes again before its replicas have a new snapshot.
-    fn kill_twice(&mut self) {
+    fn restart_primary(&mut self) {
         self.site.restart(self.primary());
         self.note_kill(self.primary(), false);
+    }
+
+    /// The primary crashes again before its replicas have a new snapshot.
+    fn kill_twice(&mut self) {
+        self.restart_primary();
         integration::wait::let_pass(Duration::from_secs(2));
         self.kill(self.primary(), false);
     }

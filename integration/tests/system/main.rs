@@ -19,7 +19,7 @@
 //! | `forms.rs`    | a copy replays each of these commands, between all versions |                      |
 //! | `interruptions.rs` | each operation meets each fault at each step           | an operation         |
 //!
-//! `partial_failures.rs` and `production.rs` are scripted tests of three machines.
+//! `failovers.rs`, `partial_failures.rs` and `production.rs` are scripted tests of three machines.
 //! docs/internals/testing.md has the rules and the variables.
 
 #![cfg(test)]
@@ -27,6 +27,7 @@
 mod clients;
 mod commands;
 mod events;
+mod failovers;
 mod findings;
 mod forms;
 mod interruptions;

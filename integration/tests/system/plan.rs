@@ -74,13 +74,13 @@ const IMPOSSIBLE: &[&str] = &[
     "store=own move|placement hot-restart",
     "placement move",
     "apply move|placement|promotion|backup|dashboard:wipe|replica:flush|memory=evicting|servers=upgrading",
-    "layout=one-host link:|machine:",
+    "layout=one-host link:|machine:|primary:rejected",
     "layout=machines events=4",
     // They are faults of several processes already.
     "link:|machine: primary:|replica:|refusal:|proxy:|dashboard:|member:",
     "link: machine:",
     "layout=machines dashboard: proxy:|hot-restart",
-    "machine:power-of-all durability=off",
+    "machine:power-of-all|machine:stop durability=off",
     "primary:kill-with-another persistence=none|persistence=snapshot",
     "servers=upgrading promotion-planned",
     "settings=uneven store=own",
@@ -90,14 +90,14 @@ const IMPOSSIBLE: &[&str] = &[
     // After a promotion, only the primary has all writes, so it must keep its file.
     "servers=upgrading durability=off|persistence=none|persistence=snapshot|reads=replicas|compression=on",
     "servers=upgrading store=own|replicas=0|failover=advise|memory=evicting|import=|dashboard:wipe",
-    "servers=upgrading primary:wipe|machine:power|machine:deaf-replaced|events=4",
+    "servers=upgrading primary:wipe|machine:power|machine:stop|machine:deaf-replaced|events=4",
     // MIGRATE needs equal versions, and leaves the only copy of a key on its target.
     "method=migrate servers=mixed|servers=upgrading|persistence=none|persistence=snapshot|memory=evicting",
     "method=migrate move|apply dashboard:wipe|replica:flush",
     "method=migrate move|apply primary:wipe durability=off",
     "store=own backup",
     // An import refuses the first three, and its sources are lost with the store.
-    "import= events=interrupted|link:|machine:|apply|move|placement|backup|dashboard:wipe|refusal:|replica:flush|events=4|memory=evicting",
+    "import= events=interrupted|link:|machine:|primary:rejected|apply|move|placement|backup|dashboard:wipe|refusal:|replica:flush|events=4|memory=evicting",
     "durability=on|durability=strict failover=advise|replicas=0|memory=evicting|replica:flush",
     "durability=strict replicas=1 layout=one-host|import=",
     "store=directory|store=etcd|store=zookeeper dashboards=0",
@@ -124,6 +124,9 @@ const IMPOSSIBLE: &[&str] = &[
 /// Patterns with faults of the product that are not fixed yet. Only `KEYWAY_SYSTEM_ROWS=all` draws them. A fix removes its line.
 const OPEN_FAULTS: &[&str] = &[];
 
+/// A row that is never drawn: groups may flap.
+pub(crate) const WITHOUT_PAUSE: &str = "pause=none";
+
 /// The rows of a site, or of a site and a round.
 #[derive(Clone, Default)]
 pub(crate) struct Rows(Vec<&'static str>);
@@ -147,7 +150,7 @@ impl Rows {
     }
 
     /// Adds a row, unless it is excluded.
-    fn add(&mut self, row: &'static str) -> bool {
+    pub(crate) fn add(&mut self, row: &'static str) -> bool {
         self.0.push(row);
         let has_all = std::env::var("KEYWAY_SYSTEM_ROWS").is_ok_and(|rows| rows == "all");
         let patterns = IMPOSSIBLE.iter().chain(OPEN_FAULTS.iter().filter(|_| !has_all));

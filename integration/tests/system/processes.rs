@@ -1,9 +1,12 @@
 //! Kills, suspends, stops and restarts the processes of a site, and its machines.
 
 use std::fs;
+use std::time::Duration;
 
 use integration::DEADLINE;
 use integration::network::MACHINES;
+use integration::random::Random;
+use integration::wait::let_pass;
 use rustix::process::Signal;
 
 use crate::site::{Coordinator, Site, Victim};
@@ -96,6 +99,31 @@ impl Site {
     pub(crate) fn cut(&self, from: usize, to: usize) {
         self.network.as_ref().unwrap().cut(from, to);
         self.note(&format!("machine {from} cannot connect to machine {to}"));
+    }
+
+    /// Lets a firewall refuse the connections to a server.
+    pub(crate) fn reject(&self, server: usize, resets: bool) {
+        let port = self.servers[server].addr().port();
+        self.network.as_ref().unwrap().reject(self.machine_of(server), port, resets);
+        self.note(&format!("server {server} is rejected; open connections are reset: {resets}"));
+    }
+
+    /// Stops all servers in any order, up to three seconds apart within a group. Returns them in another order.
+    pub(crate) fn stop_servers(&mut self, random: &mut Random) -> Vec<Victim> {
+        let mut shuffled = || {
+            let mut all = Vec::from_iter(0..self.servers.len());
+            all.sort_by_cached_key(|_| random.below(1000));
+            all
+        };
+        let (stopped, started) = (shuffled(), shuffled());
+        for at in &stopped {
+            self.servers[*at].request_stop();
+            self.down.insert(Victim::Server(*at));
+            self.note(&format!("server {at} stops"));
+            let_pass(Duration::from_millis(random.below(2) * random.below(1000)));
+        }
+        stopped.iter().for_each(|at| self.servers[*at].wait_exit());
+        started.into_iter().map(Victim::Server).collect()
     }
 
     fn log_of(&self, process: Victim) -> Option<String> {

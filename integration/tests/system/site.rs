@@ -26,7 +26,7 @@ use tempfile::TempDir;
 use crate::clients::{Entrance, ask};
 use crate::findings::time_of_hour;
 use crate::interruptions::Steps;
-use crate::plan::{Plan, Rows};
+use crate::plan::{Plan, Rows, WITHOUT_PAUSE};
 
 /// The user of the clients. The reference server has it, too.
 const USER: &str = "app on >app ~own:* %R~read:* &own:* +@all -@admin -strlen";
@@ -348,7 +348,8 @@ impl Site {
         let failover = if self.rows.has("failover=on") { "failover = 'on'\n" } else { "" };
         let method =
             if self.rows.has("method=migrate") { "migration_method = 'migrate'\n" } else { "" };
-        self.rules() + failover + method
+        let pause = if self.rows.has(WITHOUT_PAUSE) { "failover_pause = 0\n" } else { "" };
+        self.rules() + failover + method + pause
     }
 
     pub(crate) fn dashboard(&self, index: usize) -> KeywayDashboard {

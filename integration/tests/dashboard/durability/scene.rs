@@ -59,6 +59,16 @@ impl Scene {
         mode: &str,
         after: &str,
         options: ProxyOptions,
+        servers: [RedisOptions; 2],
+    ) -> Self {
+        Self::with_variables(mode, &[("KEYWAY_DASHBOARD_FAILOVER_AFTER", after)], options, servers)
+    }
+
+    /// The same with any settings of the dashboard.
+    pub(super) fn with_variables(
+        mode: &str,
+        variables: &[(&str, &str)],
+        options: ProxyOptions,
         [primary, replica]: [RedisOptions; 2],
     ) -> Self {
         let (dir, mut servers) = (TempDir::new().unwrap(), Vec::new());
@@ -70,10 +80,7 @@ impl Scene {
         let dashboard = KeywayDashboard::with_failover(
             dir.path(),
             None,
-            &[
-                ("KEYWAY_DASHBOARD_FAILOVER_AFTER", after),
-                ("KEYWAY_DASHBOARD_MIGRATION_METHOD", "migrate"),
-            ],
+            &[variables, &[("KEYWAY_DASHBOARD_MIGRATION_METHOD", "migrate")]].concat(),
         );
         let options = options
             .argument(&format!("--dashboard={}", dashboard.addr()))

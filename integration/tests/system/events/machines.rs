@@ -88,6 +88,21 @@ impl Scene<'_> {
         self.repairs.push(Box::new(move |site| boot(site, &[machine])));
     }
 
+    /// A firewall refuses the connections to a primary that runs.
+    pub(super) fn reject_primary(&mut self) {
+        let resets = *self.random.pick(&[true, true, false]);
+        self.site.reject(self.primaries[self.group], resets);
+        self.harms.push((self.primary(), Harm::CutOff));
+        self.repairs.push(Box::new(|site| site.network.as_ref().unwrap().repair()));
+    }
+
+    /// An operator stops all servers, while Keyway still runs.
+    pub(super) fn stop_servers(&mut self) {
+        let all = self.site.stop_servers(&mut self.random);
+        self.harms.extend(all.iter().map(|server| (*server, Harm::Stopped)));
+        self.repairs.push(Box::new(|site| all.into_iter().for_each(|server| site.restart(server))));
+    }
+
     pub(super) fn cut_power(&mut self) {
         self.shorten_files(&self.site.servers_on(self.machine), |scene| {
             scene.switch_off(&[scene.machine]);
