@@ -47,6 +47,12 @@ impl Client {
         Ok(Self { stream: BufReader::with_capacity(READ_BUFFER_BYTES, stream) })
     }
 
+    /// Sets the time limit for a reply.
+    pub(crate) fn with_timeout(self, limit: Duration) -> Result<Self> {
+        self.stream.get_ref().set_read_timeout(Some(limit)).context("set the read timeout")?;
+        Ok(self)
+    }
+
     /// Sends one command and returns its reply without the framing.
     pub(crate) fn call(&mut self, command: &[&str]) -> Result<String> {
         self.send(&encode(command))?;

@@ -32,6 +32,7 @@ mod machine;
 mod measure;
 mod migration;
 mod operations;
+mod outages;
 mod processes;
 mod programs;
 mod report;
@@ -123,7 +124,7 @@ struct Options {
     #[arg(long, conflicts_with_all = ["rounds", "seconds", "only", "targets", "baseline", "floors", "fills", "migration"])]
     bulk_move: bool,
 
-    /// The server for `--bulk-move`; `.ci/programs valkey` installs it.
+    /// The server for `--bulk-move` and `--outages`; `.ci/programs valkey` installs it.
     #[arg(long, value_name = "PATH", default_value = "target/valkey/bin/valkey-server")]
     valkey: PathBuf,
 
@@ -154,6 +155,10 @@ struct Options {
     /// Measure the effect of merging the reads of a hot key instead.
     #[arg(long, conflicts_with_all = ["only", "targets", "baseline", "floors", "fills", "migration", "bulk_move", "unread", "instructions", "security", "operations", "durability", "keys"])]
     hot_reads: bool,
+
+    /// Measure the time without a write after faults instead, beside Redis Sentinel and a Valkey cluster.
+    #[arg(long, conflicts_with_all = ["seconds", "only", "targets", "baseline", "floors", "fills", "migration", "bulk_move", "unread", "instructions", "security", "operations", "durability", "keys", "hot_reads"])]
+    outages: bool,
 
     /// Also write the report to this file.
     #[arg(long, value_name = "FILE")]
@@ -218,6 +223,9 @@ fn measure_keyway(options: &Options, processes: &Processes) -> Result<Option<Str
     Ok(Some(match () {
         () if options.durability => durability::measure(processes, &programs()?, rounds, seconds)?,
         () if options.hot_reads => hot_reads::measure(processes, &programs()?, rounds, seconds)?,
+        () if options.outages => {
+            outages::measure(processes, &programs()?, &options.valkey, rounds)?
+        }
         () if options.keys => keys::measure(processes, &programs()?, rounds)?,
         () if options.unread => unread::measure(processes, &programs()?, seconds)?,
         () if options.fills => fills::measure(processes, &programs()?, seconds)?,

@@ -58,6 +58,11 @@ impl Programs {
         Ok(())
     }
 
+    /// Finds the coordinator for sites of three machines.
+    pub(crate) fn find_etcd() -> Result<Program> {
+        installed("etcd", "etcd-server", "--version")
+    }
+
     /// Uses this program for the servers.
     pub(crate) fn use_server(&mut self, path: &Path) -> Result<()> {
         self.redis_server = Program::new(path.to_owned(), "--version")?;
