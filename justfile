@@ -44,7 +44,7 @@ sim seeds="100":
 sim-day:
     KEYWAY_SEEDS=1 KEYWAY_DISTURBANCE=1440 cargo test --profile sim --package keyway-sim --test simulation -- --nocapture primaries_are_disturbed
 
-# Let this many primaries fail, and print the time until clients are served, also with Redis Sentinels.
+# Let this many primaries fail under checked load, also with Redis Sentinels.
 failovers count="50":
     cargo build --profile fast --package keyway && KEYWAY_BIN=$PWD/target/fast/keyway KEYWAY_FAILOVERS={{count}} cargo test --package keyway-integration --test dashboard -- --nocapture --test-threads 1 failover::a_dead failover::the_dashboard_follows
 
