@@ -19,7 +19,9 @@ fn a_page_that_is_opened_after_a_failover_shows_it_with_the_errors_of_clients() 
     let dir = TempDir::new().expect("make a folder");
     let mut old = RedisServer::start();
     let new = RedisServer::options().replica_of(&old).start();
-    let dashboard = KeywayDashboard::with_failover(dir.path(), None, &[]);
+    // The timer outlasts the hold, so clients get errors.
+    let late = [("KEYWAY_DASHBOARD_FAILOVER_EARLY", "off")];
+    let dashboard = KeywayDashboard::with_failover(dir.path(), None, &late);
     let mut proxy = proxy_of(&dashboard);
     dashboard.add_servers(&[old.addr()]);
     dashboard.wait_product("the replica follows", DEADLINE, |product| {
