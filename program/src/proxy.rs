@@ -48,6 +48,7 @@ use crate::proxy::wiring::{AdminParts, Launch, Online, Proxy};
 use crate::start::slots::{Slots, Source as SlotsSource};
 use crate::start::stray_keys;
 use crate::start::{Start, primaries};
+use crate::state::processes;
 use crate::state::records::RecordFile;
 
 /// Signals within this time count as one: reborn-agent sends both SIGTERM and SIGINT.
@@ -112,9 +113,8 @@ pub(crate) async fn serve(
     let config = settings.config.clone();
     let listeners = Listeners::open(&config, old.as_ref(), sockets, &log).await?;
     let mut _pidfile = create_pidfile(&config, old.as_ref())?;
-    let (client_addr, admin_addr) = listeners.addrs()?;
-    let duplicate =
-        || Handed::duplicate(&listeners, &config, start.state.as_ref(), old.as_ref(), &log);
+    let ((client_addr, admin_addr), state) = (listeners.addrs()?, start.state.as_ref());
+    let duplicate = || Handed::duplicate(&listeners, &config, state, old.as_ref(), &log);
     let handed = host.is_none().then(duplicate).transpose()?;
     let clients = client_socket(listeners.clients, client_addr, &config, host.as_ref())?;
     if old.is_none() {
@@ -130,11 +130,8 @@ pub(crate) async fn serve(
     let admin = AdminParts { socket: listeners.admin.into_std()?, identity, log_level };
     let online = if is_managed { Online::Later } else { Online::AfterMoves };
     let mut launch = Launch::new(start, online, dashboard.is_some());
-    if let Some(dir) = state_dir.as_deref().filter(|_| dashboard.is_some()) {
-        // In a hot restart, the last one still runs.
-        let ended = Some(crate::state::processes::add(dir, &model, &log)).filter(|_| old.is_none());
-        launch.registration.set_former_processes(ended.unwrap_or_default());
-    }
+    let list = state_dir.as_deref().filter(|_| dashboard.is_some());
+    launch.registration.set_former_processes(processes::ended(list, &model, old.is_some(), &log));
     let registrar = Registrar::new(dashboard, &model, &launch.registration, &shared, &log);
     let taken = match &mut old {
         Some(old) => Some(old.take_slots(source, &backends, &mut launch, &shared).await?),
@@ -165,8 +162,8 @@ pub(crate) async fn serve(
     let replaceable = handed.map(|it| proxy.replaceable(it, state_dir, &shared, progress.clone()));
     let replacement = Replacement::of(host, replaceable, &shared, &proxy);
     let parts = (proxy, records);
-    let end = run_to_end(parts, registrar, replacement, &mut signals, &progress, &shared, &log);
-    Box::pin(end).await
+    Box::pin(run_to_end(parts, registrar, replacement, &mut signals, &progress, &shared, &log))
+        .await
 }
 
 /// The state that all workers share, with the records of the last run.

@@ -15,9 +15,14 @@ use slog::{Logger, warn};
 const FILE: &str = "processes.txt";
 const KEPT_MAX: usize = 16;
 
-/// Adds this process, and returns the earlier ones with other tokens.
-pub(crate) fn add(dir: &Path, model: &Model, log: &Logger) -> Vec<String> {
-    let path = dir.join(FILE);
+/// Adds this process, and returns the ended ones with other tokens. If it replaces another one, that still runs.
+pub(crate) fn ended(
+    dir: Option<&Path>,
+    model: &Model,
+    replaces: bool,
+    log: &Logger,
+) -> Vec<String> {
+    let Some(path) = dir.map(|dir| dir.join(FILE)) else { return Vec::new() };
     let text = std::fs::read_to_string(&path).unwrap_or_default();
     let mut names = Vec::from_iter(text.lines().take(KEPT_MAX - 1).map(str::to_owned));
     let own = process_name(&model.token, &model.start_time);
@@ -26,6 +31,6 @@ pub(crate) fn add(dir: &Path, model: &Model, log: &Logger) -> Vec<String> {
     {
         warn!(log, "after a crash and a change of its address, this proxy will have to be removed by hand"; "error" => %error);
     }
-    names.retain(|name| !name.starts_with(&model.token));
+    names.retain(|name| !replaces && !name.starts_with(&model.token));
     names
 }

@@ -219,15 +219,7 @@ impl Site {
                 }
             }
             "primaries" => {
-                let form: PrimariesForm = serde_json::from_slice(&request.body).unwrap();
-                assert!(form.valid_for_ms >= 20_000, "it outlasts an election");
-                let (run_ids, holds_ms) = (form.run_ids.into_iter(), form.holds_ms.into_iter());
-                proxy.expect_primaries(Expectation {
-                    run_ids: run_ids.map(|(addr, id)| (addr.parse().unwrap(), id)).collect(),
-                    holds_ms: holds_ms.map(|(addr, ms)| (addr.parse().unwrap(), ms)).collect(),
-                    number: form.number,
-                    until: Instant::now() + Duration::from_millis(form.valid_for_ms),
-                });
+                proxy.expect_primaries(expectation(request));
                 json(&"OK")
             }
             "stats" => json(&Stats {
@@ -387,4 +379,16 @@ fn json(body: &impl Serialize) -> Response {
 fn refused(cause: &str) -> Response {
     let body = serde_json::json!({ "Cause": cause }).to_string();
     Response { status: REFUSED, body: body.into_bytes().into() }
+}
+
+fn expectation(request: &AdminRequest) -> Expectation {
+    let form: PrimariesForm = serde_json::from_slice(&request.body).unwrap();
+    assert!(form.valid_for_ms >= 20_000, "it outlasts an election");
+    let (run_ids, holds_ms) = (form.run_ids.into_iter(), form.holds_ms.into_iter());
+    Expectation {
+        run_ids: run_ids.map(|(addr, id)| (addr.parse().unwrap(), id)).collect(),
+        holds_ms: holds_ms.map(|(addr, ms)| (addr.parse().unwrap(), ms)).collect(),
+        number: form.number,
+        until: Instant::now() + Duration::from_millis(form.valid_for_ms),
+    }
 }
