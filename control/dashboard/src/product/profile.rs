@@ -8,8 +8,8 @@ use net::tls::Validity;
 use super::server_state::{ServerInfo, version};
 
 /// The settings that are fields under their own names.
-pub(crate) const COMPARED_SETTINGS: [&str; 3] = [EVENTS, DATABASES, VALUE_LIMIT];
-pub(crate) const DISK_SETTINGS: [&str; 3] = [SAVE_POINTS, STOPS_WRITES, IGNORES_DISK];
+pub(crate) const COMPARED_SETTINGS: [&str; 4] = [EVENTS, DATABASES, VALUE_LIMIT, SAVE_POINTS];
+pub(crate) const DISK_SETTINGS: [&str; 2] = [STOPS_WRITES, IGNORES_DISK];
 
 const EVENTS: &str = "notify-keyspace-events";
 const DATABASES: &str = "databases";
@@ -57,6 +57,8 @@ pub(crate) struct Profile {
     pub(crate) indexes: BTreeSet<String>,
     pub(crate) sentinels: Option<u64>,
     pub(crate) disk: Disk,
+    /// It is known to have no save points, so it saves no snapshot when it stops.
+    pub(crate) stops_unsaved: bool,
     pub(crate) certificate: Option<Validity>,
 }
 
@@ -81,6 +83,7 @@ impl Profile {
             // Each Sentinel subscribes to a channel.
             sentinels: if has_channels(info) { number(SENTINELS_FIELD) } else { Some(0) },
             disk: disk(info),
+            stops_unsaved: text(SAVE_POINTS) == Some(""),
             certificate: certificate.map(|(start, end)| Validity { start, end }),
         }
     }

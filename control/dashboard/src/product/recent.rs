@@ -39,8 +39,8 @@ pub(crate) struct Recent {
     pub(crate) keys: u64,
     pub(crate) aof_bytes: Option<u64>,
     pub(crate) aof_base: Option<u64>,
-    /// When it stops, it waits until its replicas have all writes.
-    awaits_replicas: bool,
+    /// When it stops, it saves no snapshot by itself, and waits for its connected replicas.
+    stops_unsaved: bool,
     /// Each offset with the last time at which it was seen.
     offsets: VecDeque<(Instant, u64)>,
     answers: u64,
@@ -58,7 +58,7 @@ pub(crate) struct Recent {
 impl Recent {
     fn note(&mut self, at: Instant, state: &ServerState) {
         (self.keys, self.aof_bytes, self.aof_base) = (state.keys, state.aof_bytes, state.aof_base);
-        self.awaits_replicas = state.software.awaits_replicas();
+        self.stops_unsaved = state.profile.stops_unsaved && state.software.awaits_replicas();
         self.answers += 1;
         self.is_unreplicated = state.backlog_from.is_none();
         self.history.clone_from(&state.history);
@@ -71,9 +71,9 @@ impl Recent {
         self.offsets.drain(..surplus);
     }
 
-    /// Whether its files cannot have the last writes, unless its replicas have them, too.
+    /// Whether no file can have writes that its replicas lack. The snapshot of a stop can, if a link has just failed.
     pub(crate) fn keeps_no_more_than_replicas(&self) -> bool {
-        self.aof_bytes.is_none() && self.awaits_replicas
+        self.aof_bytes.is_none() && self.stops_unsaved
     }
 
     /// When it has last answered.

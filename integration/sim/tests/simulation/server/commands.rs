@@ -165,7 +165,7 @@ impl Server {
             "maxmemory" => Some("0".to_owned()),
             "repl-diskless-sync" => Some("yes".to_owned()),
             "repl-diskless-sync-delay" => Some(self.sync_delay.get().to_string()),
-            "masterauth" | "masteruser" => Some(String::new()),
+            "masterauth" | "masteruser" | "save" => Some(String::new()),
             _ => is_limit(name).then(|| self.state.borrow().replicas_min.to_string()),
         };
         match (request[1].to_ascii_uppercase().as_str(), &request[2..]) {
