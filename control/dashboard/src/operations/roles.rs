@@ -7,7 +7,7 @@
 //!
 //! `product/compare.rs` decides; this file only executes. `roles/requests.rs` has the orders of operators.
 //!
-//! Bounds: one task for each group, and one for each replica that is parked; a server gets at most one role per [`RETRY_DELAY`].
+//! Bounds: one task for each group, and one for each replica that is parked; besides that, a server gets at most one role per [`RETRY_DELAY`].
 
 pub(crate) mod min_replicas;
 mod requests;
@@ -43,11 +43,18 @@ const CONNECT_TIME: Duration = Duration::from_millis(100);
 /// The last change of a server's role.
 #[derive(Clone, Debug)]
 pub(crate) struct RoleAttempt {
-    at: Instant,
+    /// `None`: the server has only been parked, after which it may follow a new primary at once.
+    at: Option<Instant>,
     /// Why it has failed.
     pub(crate) error: Option<String>,
     /// Why the server has not saved its role.
     pub(crate) unsaved: Option<String>,
+}
+
+impl RoleAttempt {
+    fn is_recent(&self) -> bool {
+        self.at.is_some_and(|at| at.elapsed() < RETRY_DELAY)
+    }
 }
 
 /// Repairs the roles of servers.
@@ -127,9 +134,8 @@ impl Roles {
     fn park(self: &Rc<Self>, id: u16, compared: &Comparison) {
         for step in &compared.steps {
             let RoleStep::Park(addr) = step else { continue };
-            let has_failed = self
-                .attempt(addr)
-                .is_some_and(|last| last.error.is_some() && last.at.elapsed() < RETRY_DELAY);
+            let has_failed =
+                self.attempt(addr).is_some_and(|last| last.error.is_some() && last.is_recent());
             if has_failed || !self.parking.borrow_mut().insert(addr.clone()) {
                 continue;
             }
@@ -152,7 +158,7 @@ impl Roles {
             RoleStep::Mark(..) => return true,
             RoleStep::TakeOver(_) | RoleStep::Adopt(_) => return self.failover.is_due(id),
         };
-        self.attempt(addr).is_none_or(|last| last.at.elapsed() >= RETRY_DELAY)
+        self.attempt(addr).is_none_or(|last| !last.is_recent())
     }
 
     /// Takes the steps of a group.
@@ -238,7 +244,11 @@ impl Roles {
         };
         let changed = control.servers.set_role(addr, role, is_expected).await;
         let (error, unsaved) = (changed.clone().err(), changed.ok().flatten());
-        let attempt = RoleAttempt { at: Instant::now(), error: error.clone(), unsaved };
+        let at = match role == NewRole::Parked && error.is_none() {
+            true => self.attempt(addr).and_then(|last| last.at),
+            false => Some(Instant::now()),
+        };
+        let attempt = RoleAttempt { at, error: error.clone(), unsaved };
         let last = self.attempts.borrow_mut().insert(addr.to_owned(), attempt);
         if let Some(error) = error {
             if last.is_none_or(|last| last.error.as_ref() != Some(&error)) {
@@ -273,12 +283,16 @@ fn note(control: &Rc<Control>, id: u16, action: Option<String>) {
 
 /// Stores whether a server has the data of its primary, and updates the proxies if it serves reads.
 async fn mark(control: &Rc<Control>, id: u16, addr: &str, state: SyncState) -> Result<()> {
-    let primary = control.primary(id);
+    let sync_state = |product: &Product| {
+        product.group(id)?.servers.iter().find(|it| it.addr == addr).map(|it| it.action.state)
+    };
+    let (primary, compared) = (control.primary(id), control.read(sync_state));
     let marked = |product: &Product| {
         let is_idle =
             product.group(id).is_some_and(|group| group.promoting.state == PromotingState::Nothing);
         let is_same = is_idle && product.primary(id) == primary.as_deref();
-        product.set_sync_state(addr, state).filter(|_| is_same)
+        // An operator may just have requested its synchronization.
+        product.set_sync_state(addr, state).filter(|_| is_same && sync_state(product) == compared)
     };
     control.change_if(marked).await?;
     if control.read(|product| product.serves_reads(addr)) {

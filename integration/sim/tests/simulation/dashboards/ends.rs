@@ -8,7 +8,7 @@ use routing::durability::DurabilityMode;
 
 use super::partial::{Port, SETTLE_MS};
 use super::process::FIRST;
-use super::scenarios::{PRIMARY, REPLICA, use_default_timeouts};
+use super::scenarios::{PRIMARY, REPLICA, SPARE, use_default_timeouts};
 use super::{Course, DASHBOARDS, PROXIES, Site, operator, run_site};
 use crate::driver::{Report, judge};
 use crate::history::Action;
@@ -21,6 +21,9 @@ const NOTICE_MS: u64 = 100;
 /// Clearly shorter than `failover_after`.
 const SHORT_MS: u64 = 1500;
 
+/// Shorter than the pause between two attempts to change a role.
+const FOLLOWED_MS: u64 = 1000;
+
 /// The session of the leader, and less than `failover_after` for everything else.
 const LOST_MACHINE_MS: u64 = 6900;
 
@@ -29,6 +32,8 @@ const LOST_MACHINE_MS: u64 = 6900;
 pub(crate) enum EndFault {
     /// With durable writes, this server crashes. A new write waits for a moment, and gets no error.
     Crash(usize),
+    /// The same for a primary with two replicas. The write also waits until the other one follows.
+    CrashOfThree,
     /// With durable writes, this server and the leader are lost together (F-23).
     LostMachine(usize),
     /// A firewall refuses all observers, and the replica stays connected (F-24).
@@ -51,6 +56,9 @@ pub(crate) fn run_ended(seed: u64, fault: EndFault, defect: Option<Defect>) -> R
         site.stage.proxies.iter().for_each(|proxy| use_default_timeouts(proxy));
         site.start_all();
         site.create_product().await;
+        if fault == EndFault::CrashOfThree {
+            site.add_replica(SPARE, "").await;
+        }
         site.watch_copies().await;
         if fault != EndFault::QuickRestart {
             operator::insist(&site, Order::SetDurability { mode: DurabilityMode::On }).await;
@@ -79,6 +87,11 @@ impl Site {
                 self.server(server).stop(Disk::Current);
                 pause(NOTICE_MS).await;
                 return expect(self.send(1, "SET", self.new_write()).await, SHORT_MS);
+            }
+            EndFault::CrashOfThree => {
+                self.server(PRIMARY).stop(Disk::Current);
+                pause(NOTICE_MS).await;
+                return expect(self.send(1, "SET", self.new_write()).await, FOLLOWED_MS);
             }
             EndFault::LostMachine(server) => {
                 leader.crash();

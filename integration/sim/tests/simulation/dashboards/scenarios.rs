@@ -27,7 +27,7 @@ pub(super) const PRIMARY: usize = 0;
 pub(super) const REPLICA: usize = 2;
 const TARGET: usize = 1;
 const TARGET_REPLICA: usize = 3;
-const SPARE: usize = 4;
+pub(super) const SPARE: usize = 4;
 
 /// A string in the first slot.
 pub(super) const KEY: KeyIndex = 0;
@@ -319,7 +319,7 @@ impl Site {
         assert!(!self.server(PRIMARY).answers(), "the key has moved before");
     }
 
-    async fn add_replica(self: &Rc<Self>, server: usize, datacenter: &str) {
+    pub(super) async fn add_replica(self: &Rc<Self>, server: usize, datacenter: &str) {
         let (addr, datacenter) = (self.server(server).addr.to_string(), datacenter.to_owned());
         operator::insist(self, Order::AddReplica { group: 1, addr, datacenter }).await;
         pause(SYNC_MS).await;

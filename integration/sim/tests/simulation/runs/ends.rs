@@ -10,6 +10,7 @@ fn a_crash_costs_a_short_pause() {
     for server in EndFault::SERVERS {
         run_seeds(|seed| run_ended(seed, EndFault::Crash(server), None));
     }
+    run_seeds(|seed| run_ended(seed, EndFault::CrashOfThree, None));
 }
 
 #[test]
