@@ -249,6 +249,11 @@ impl Shared {
         self.counters.iter().map(|counters| of(counters)).sum()
     }
 
+    /// Whether requests are parked that a failover may release.
+    pub fn awaits_failover(&self) -> bool {
+        self.expected_primaries.has_holds() && self.sum(|it| it.requests_parked.value()) > 0
+    }
+
     /// The id of the next slow request.
     pub(crate) fn next_slow_id(&self) -> u64 {
         self.next_slow_id.fetch_add(1, Ordering::Relaxed)

@@ -253,10 +253,15 @@ impl ReplyTo {
         }
     }
 
-    /// Whether the client has waited for a request since this time, and has then closed its connection.
+    /// Whether the client has waited for a request since this time, and has then closed its connection. That also gives up all
+    /// its later requests.
     pub(crate) fn has_given_up(&self, since_ms: u64) -> bool {
-        matches!(&*self.0, Port::Queue(queue)
-            if queue.left_ms.load(Ordering::Relaxed) >= since_ms + GIVE_UP_MS_MIN)
+        let Port::Queue(queue) = &*self.0 else { return false };
+        let has_given_up = queue.left_ms.load(Ordering::Relaxed) >= since_ms + GIVE_UP_MS_MIN;
+        if has_given_up {
+            queue.left_ms.store(u64::MAX, Ordering::Relaxed);
+        }
+        has_given_up
     }
 
     /// Distinguishes senders, as long as a clone of this exists.
@@ -294,11 +299,17 @@ impl ReplyReceiver {
         }
     }
 
-    /// The client has closed its connection, or its sending side, and all its requests have been taken.
-    pub(crate) fn note_left(&self, now_ms: u64) {
-        if let Some(queue) = self.queue() {
-            queue.left_ms.store(now_ms, Ordering::Relaxed);
+    /// The client has closed its connection, or its sending side. `read_ms`: when its last bytes were read.
+    pub(crate) fn note_left(&self, read_ms: u64, now_ms: u64) {
+        if let Some(queue) = self.queue().filter(|_| now_ms >= read_ms + GIVE_UP_MS_MIN) {
+            // Only the first sight of the end tells its time.
+            let _ = queue.left_ms.compare_exchange(0, now_ms, Ordering::Relaxed, Ordering::Relaxed);
         }
+    }
+
+    /// Whether the client has given up a held request.
+    pub(crate) fn is_given_up(&self) -> bool {
+        self.queue().is_some_and(|queue| queue.left_ms.load(Ordering::Relaxed) == u64::MAX)
     }
 
     /// The number of replies that wait.

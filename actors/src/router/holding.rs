@@ -67,8 +67,10 @@ impl RouterActor {
         self.check_lease();
         let all = self.parking.take_all();
         // INVARIANT R-8. The last request of a session decides for all, so that a pipeline gets no gap.
-        let has_given_up: HashMap<usize, bool> =
-            all.iter().map(|it| (it.session.id(), it.session.has_given_up(it.since_ms))).collect();
+        let mut has_given_up = HashMap::new();
+        for Parked { session, since_ms, .. } in all.iter().rev() {
+            has_given_up.entry(session.id()).or_insert_with(|| session.has_given_up(*since_ms));
+        }
         for Parked { session, mode, frame, waiting, since_ms } in all {
             // Requests do not expire behind redirected ones that get replies.
             let since_ms = since_ms.max(self.redirected.progress_ms(session.id()));

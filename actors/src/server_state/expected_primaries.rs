@@ -37,6 +37,8 @@ pub struct ExpectedPrimaries(Mutex<State>);
 struct State {
     expectation: Option<Expectation>,
     changes: u64,
+    /// Another process gets the fills.
+    is_replaced: bool,
 }
 
 impl State {
@@ -77,7 +79,14 @@ impl ExpectedPrimaries {
 
     /// How long new requests wait after the loss of a primary. 0: it has no successor.
     pub(crate) fn hold_ms_of(&self, addr: &BackendAddr) -> u64 {
-        self.state().current().and_then(|it| it.holds_ms.get(addr).copied()).unwrap_or(0)
+        let state = self.state();
+        let current = state.current().filter(|_| !state.is_replaced);
+        current.and_then(|it| it.holds_ms.get(addr).copied()).unwrap_or(0)
+    }
+
+    /// After a hot restart, no fill could release a request, and the failover would wait for this process.
+    pub fn end_holds(&self) {
+        self.state().is_replaced = true;
     }
 
     /// Whether they wait for any primary.

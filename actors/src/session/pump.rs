@@ -15,7 +15,7 @@ use tokio_util::io::poll_read_buf;
 
 use super::entry::units;
 use super::large_requests::{LARGE_REQUEST_BYTES, take_read};
-use super::{Input, Phase, SessionActor, backlog, handover, replica_link, replies, tracking};
+use super::{Phase, SessionActor, backlog, handover, replica_link, replies, tracking};
 use crate::client::record::ClientRecord;
 use crate::client::window::{
     SlowRecorder, continue_expanding, is_within_read, take_largest_expanded, waits_for_client,
@@ -192,7 +192,10 @@ impl SessionActor {
             }
             if !self.input.stalled.is_empty() {
                 let data = std::mem::take(&mut self.input.stalled);
-                self.take_requests(data);
+                // INVARIANT R-8.
+                if !(self.input.is_half_closed && self.client.replies.is_given_up()) {
+                    self.take_requests(data);
+                }
                 continue;
             }
             if self.input.is_half_closed {
@@ -230,26 +233,22 @@ impl SessionActor {
         Err(reason)
     }
 
-    /// Notices if a client gives up its last request, although the session takes no further ones now (INVARIANT R-8).
+    /// Notices if a client gives up its requests, although the session takes no further ones now (INVARIANT R-8).
     fn watch_held_client(&mut self, cx: &mut TaskContext<'_>) {
-        let has_no_input = |input: &Input| input.stalled.is_empty() && input.partial.is_empty();
         if self.worker.servers.is_holding.get()
             && self.phase == Phase::Open
             && !self.input.is_half_closed
-            && has_no_input(&self.input)
+            && self.input.partial.is_empty()
             && self.read_ahead(cx).is_err()
         {
             self.input.is_half_closed = true;
-            if has_no_input(&self.input) {
-                self.note_left();
-            }
         }
     }
 
     #[cold]
     fn note_left(&self) {
         self.worker.clock.refresh();
-        self.client.replies.note_left(self.worker.clock.now_ms());
+        self.client.replies.note_left(self.client.record.read_ms.get(), self.worker.clock.now_ms());
     }
 
     /// Reads without taking requests. Fails if the client has closed its side.
@@ -264,9 +263,15 @@ impl SessionActor {
                     self.input.stalled = ahead.freeze();
                     self.input.partial = BytesMut::new();
                     self.input.missing = 0;
+                    self.worker.clock.refresh();
                     self.client.record.read_ms.set(self.worker.clock.now_ms());
                 }
-                Poll::Ready(_) => return Err(CloseReason::ByClient),
+                Poll::Ready(_) => {
+                    if !self.input.is_half_closed {
+                        self.note_left();
+                    }
+                    return Err(CloseReason::ByClient);
+                }
             }
         }
         Ok(())

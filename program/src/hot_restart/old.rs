@@ -125,6 +125,7 @@ impl Replaceable {
             let (mut link, _offering) = (Link(stream), self.progress.offering());
             match self.offer(&mut link).await {
                 Ok(Some((pid, format))) => {
+                    self.shared.expected_primaries.end_holds();
                     announce_successor(pid, &self.progress, &self.log);
                     return Successor::Process(link, format);
                 }
@@ -290,13 +291,14 @@ impl Replaceable {
         refusals.into_iter().find_map(|(applies, text)| applies.then_some(text))
     }
 
-    /// Ends the updates of slots, if possible while no dashboard has locked any and no rules are pending. Clients that wait for that could
+    /// Ends the updates of slots, if possible while no dashboard has locked any, and no rules or failovers are pending. Clients that wait for that could
     /// not be handed over, and the update that unlocks them would end this process.
     async fn freeze(&self) -> Result<SlotTable, MailboxError> {
         let deadline = Instant::now() + LOCK_TIMEOUT;
         let must_wait = |table: &SlotTable| {
             Instant::now() < deadline
                 && (table.rules().wait_ms.is_some()
+                    || self.shared.awaits_failover()
                     || table.assignments().any(|(_, slot)| slot.is_locked && !slot.has_lease))
         };
         loop {

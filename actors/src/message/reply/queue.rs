@@ -19,7 +19,7 @@ pub(super) struct Queue<M> {
     /// The number of messages, which the receiver reads without the lock.
     len: AtomicUsize,
     state: Mutex<State<M>>,
-    /// When the client has closed its connection, by the clock of its worker; 0 before that.
+    /// When the client has closed its connection, by the clock of its worker; 0 before that, and the maximum once it has given up a request.
     pub(super) left_ms: AtomicU64,
 }
 

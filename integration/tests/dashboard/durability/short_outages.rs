@@ -128,10 +128,19 @@ fn check_abandoned_writes(scene: &mut Scene, release: impl FnOnce(&mut Scene)) {
     let waiting =
         ["SET {x}1 late", "MULTI;SET {x}2 late;EXEC", "SELECT 0;MULTI;PING;SET {x}3 late;EXEC"];
     let mut waiting = waiting.map(|lines| scene.send(lines));
-    let mut hasty = scene.send("SET {x}4 meant");
+    let pipelines = [
+        "GET {x}old;MULTI;SET {x}5 late;EXEC",
+        "MULTI;SET {x}5 late;EXEC;MULTI;SET {x}5 late;EXEC;SET {x}5 late",
+        "SET {x}6 late;WAIT 1 0",
+        "SET {x}7 late;BLPOP {x}none 0",
+    ];
+    let mut pipelines = pipelines.map(|lines| scene.send(lines));
+    let (mut hasty, mut slow) = (scene.send("SET {x}4 meant"), scene.send("SET {x}8 meant"));
     hasty.close_write();
     let_pass(PATIENCE);
-    waiting.iter_mut().for_each(RawClient::close_write);
+    waiting.iter_mut().chain(&mut pipelines).for_each(RawClient::close_write);
+    slow.send(tagged("SET {y}8 meant\r\n"));
+    slow.close_write();
     let_pass(PATIENCE);
     release(scene);
     assert_eq!(hasty.read_to_close(), b"+OK\r\n");
@@ -139,7 +148,11 @@ fn check_abandoned_writes(scene: &mut Scene, release: impl FnOnce(&mut Scene)) {
         let text = String::from_utf8(client.read_to_close()).unwrap();
         assert!(text.contains("was not executed"), "{text}");
     }
-    assert_eq!(scene.ask("EXISTS {x}1 {x}2 {x}3"), ":0");
+    assert_eq!(slow.read_to_close(), b"+OK\r\n+OK\r\n");
+    pipelines.iter_mut().for_each(|client| drop(client.read_to_close()));
+    for key in [1, 2, 3, 5, 6, 7] {
+        assert_eq!(scene.ask(&format!("EXISTS {{x}}{key}")), ":0", "{key}");
+    }
 }
 
 #[test]
@@ -222,6 +235,33 @@ fn without_durability_a_primary_with_a_file_gets_the_time_to_restart() {
     scene.servers[0].restart();
     assert_eq!(replies(&mut client, 1), ":3 ");
     wait_primary(&scene, 0);
+}
+
+#[test]
+fn so_does_one_that_saves_a_snapshot_when_it_stops() {
+    let server = RedisServer::options().option("save", "3600 1");
+    let mut scene = start_with("off", &[NO_TIMER, EARLY, LONG_HOLD], server);
+    scene.servers[0].request_stop();
+    let_pass(EARLY_TIME);
+    wait_primary(&scene, 0);
+}
+
+#[test]
+fn a_hot_restart_waits_for_held_requests() {
+    let mut scene = start("on");
+    scene.dashboard.freeze();
+    kill(&mut scene);
+    let mut client = scene.send("INCR {x}old");
+    wait_parked(&scene, 1);
+    let options = scene.options.clone().argument("--replace");
+    let _new = std::thread::scope(|scope| {
+        let new = scope.spawn(|| options.start());
+        scene.proxy.log().wait_for("a new process prepares");
+        let_pass(PATIENCE);
+        scene.dashboard.thaw();
+        new.join().unwrap()
+    });
+    assert_eq!(replies(&mut client, 1), ":2 ");
 }
 
 #[test]
