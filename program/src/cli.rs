@@ -36,7 +36,7 @@ pub(crate) use ha::HaArgs;
 pub(crate) use keys::{Duplicates, ImportCommand, KeysCommand};
 pub(crate) use placement::{ChangeArgs, PlacementCommand};
 pub(crate) use product::{
-    GroupCommand, MigrationsCommand, ProductCommand, ProxiesCommand, SentinelsCommand,
+    ApplyArgs, GroupCommand, MigrationsCommand, ProductCommand, ProxiesCommand, SentinelsCommand,
 };
 pub(crate) use serve::ServeArgs;
 pub(crate) use tls::TlsArgs;

@@ -20,6 +20,15 @@ pub fn host_and_port(addr: &str) -> &str {
     addr.strip_prefix(TLS_SCHEME).unwrap_or(addr)
 }
 
+/// The machine of an address, as far as its text shows it. Two names of one machine count as two.
+#[must_use]
+pub fn machine_of(addr: &str) -> String {
+    let place = host_and_port(addr);
+    let host = place.rsplit_once(':').map_or(place, |(host, _)| host).trim_matches(['[', ']']);
+    let is_local = addr.starts_with('/') || matches!(host, "127.0.0.1" | "::1");
+    if is_local { "localhost".to_owned() } else { host.to_ascii_lowercase() }
+}
+
 /// What an error or a log may quote of a text that was given as an address. A valid address stays as it is.
 ///
 /// People paste URLs and connection strings with passwords. So this only keeps what has the form of a scheme, a host and a

@@ -25,7 +25,7 @@ pub mod slot_lock;
 pub mod slot_move;
 pub mod table;
 
-pub use addr::{BackendAddr, TLS_SCHEME, host_and_port, quotable};
+pub use addr::{BackendAddr, TLS_SCHEME, host_and_port, machine_of, quotable};
 pub use directions::{Direction, Directions};
 pub use error::RoutingError;
 pub use key_space::{KeySpace, SLOTS, slot_of};

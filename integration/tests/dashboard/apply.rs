@@ -69,6 +69,103 @@ fn the_product_follows_the_file_and_keeps_its_keys() {
 }
 
 #[test]
+fn a_replica_moves_to_another_group_and_the_listed_primaries_return() {
+    let start = |_| RedisServer::options().option("repl-diskless-sync-delay", "0").start();
+    let (servers, machine) = ([0; 6].map(start), Machine::new(""));
+    let addr = |at: usize| servers[at].addr().to_string();
+    let _running = machine.serve(&addr(0));
+    let apply = |groups: &[[usize; 2]], flags: &str| {
+        let groups = Vec::from_iter(groups.iter().map(|it| it.map(addr)));
+        std::fs::write(machine.dir.path().join("groups.toml"), format!("groups = {groups:?}"))
+            .unwrap();
+        machine.admin(&format!("apply groups.toml {flags}"))
+    };
+    let expect = |groups: &[[usize; 2]]| {
+        let product = machine.wait("the product is read", |_| true);
+        let found = product["groups"].as_array().unwrap().iter().map(|group| {
+            assert_eq!(group["servers"].as_array().unwrap().len(), 2);
+            [0, 1].map(|at| group["servers"][at]["addr"].as_str().unwrap().to_owned())
+        });
+        assert_eq!(Vec::from_iter(found), Vec::from_iter(groups.iter().map(|it| it.map(addr))));
+    };
+    let mut client = machine.client();
+    count(&mut client, 1);
+    let (two, three) = ([[0, 1], [2, 3]], [[0, 1], [2, 4], [5, 3]]);
+    apply(&two, "--yes --wait").unwrap();
+    let refusal = apply(&[[0, 3], [2, 1]], "--yes").unwrap_err();
+    assert!(refusal.contains("without a replica"), "{refusal}");
+
+    // The server that has to move is a primary.
+    machine.admin(&format!("promote {}", addr(3))).unwrap();
+    let plan = apply(&three, "").unwrap();
+    let steps =
+        ["add the replica", "the primary of group 2", "move the replica", "which moves about"];
+    assert!(steps.map(|step| plan.find(step).unwrap()).is_sorted(), "{plan}");
+    apply(&three, "--yes --wait").unwrap();
+    expect(&three);
+    count(&mut client, 2);
+
+    machine.admin(&format!("promote {}", addr(1))).unwrap();
+    assert!(apply(&three, "").unwrap().contains("matches"));
+    // The replica of the removed group is only free at the end.
+    let plan = apply(&two, "--primaries").unwrap();
+    assert!(
+        plan.contains(&format!("group 3 with its servers {}, {}, which have", addr(5), addr(3))),
+        "{plan}"
+    );
+    apply(&two, "--yes --primaries --wait").unwrap();
+    expect(&two);
+    count(&mut client, 3);
+}
+
+#[test]
+fn a_host_stands_for_its_servers_and_should_not_have_all_of_a_group() {
+    let start = |host: u8| {
+        let options = RedisServer::options().option("repl-diskless-sync-delay", "0");
+        let server = options.option("bind", &format!("127.0.0.1 127.0.0.{}", host + 1)).start();
+        (format!("127.0.0.{}:{}", host + 1, server.addr().port()), server)
+    };
+    let (servers, machine) = ([1, 2, 2, 1, 2].map(start), Machine::new("backup_scheduled = true"));
+    let addr = |at: usize| servers[at].0.as_str();
+    let _running = machine.serve(addr(0));
+    let apply = |replica: usize| {
+        let groups = [[addr(0), addr(1)], [addr(2), addr(replica)]];
+        std::fs::write(machine.dir.path().join("groups.toml"), format!("groups = {groups:?}"))
+            .unwrap();
+        machine.admin("apply groups.toml --yes --wait").unwrap();
+        (machine.admin("status").unwrap(), machine.admin("drill 127.0.0.3").unwrap())
+    };
+    let (status, drill) = apply(4);
+    assert!(status.contains("group 2: all its servers are on 127.0.0.3"), "{status}");
+    assert!(drill.contains("group 2 would lose its primary, and NO OTHER MACHINE"), "{drill}");
+    assert!(status.contains("none has succeeded"), "{status}");
+    machine.admin("keys save backup").unwrap();
+    assert!(machine.admin("maintenance 127.0.0.9").unwrap_err().contains("no group has a server"));
+
+    let (status, drill) = apply(3);
+    assert!(
+        !status.contains("all its servers") && !status.contains("none has succeeded"),
+        "{status}"
+    );
+    assert!(
+        drill
+            .contains(&format!("group 1 would lose a replica, and its keys remain on {}", addr(0)))
+    );
+    assert!(machine.admin("maintenance 127.0.0.3").unwrap().contains("all servers of 127.0.0.3"));
+    let product = machine.wait("the product is read", |_| true);
+    for group in [0, 1] {
+        let replica = &product["groups"][group]["servers"][1];
+        assert_eq!(
+            (&replica["addr"], &replica["is_in_maintenance"]),
+            (&addr(group + 1).into(), &true.into())
+        );
+    }
+    assert!(
+        machine.admin("maintenance 127.0.0.2:*").unwrap_err().contains("do not stop 127.0.0.2")
+    );
+}
+
+#[test]
 fn a_refusal_has_the_commands_that_confirm_its_step() {
     let servers = [(); 3].map(|()| RedisServer::start());
     let [first, second, third] = servers.each_ref().map(RedisServer::addr);

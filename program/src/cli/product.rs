@@ -1,12 +1,12 @@
 //! The commands of `keyway admin --dashboard`.
 
 use admin_api::SlotSet;
-use clap::{ArgAction, Subcommand};
+use clap::{ArgAction, Args, Subcommand};
 use dashboard::product::Share;
 use routing::BackendAddr;
 use routing::durability::DurabilityMode;
 
-use super::values::{self, bytes, slots, switch, word};
+use super::values::{self, GroupOrHost, Place, bytes, slots, switch, word};
 
 /// A command for a dashboard.
 #[derive(Subcommand)]
@@ -26,22 +26,10 @@ pub(crate) enum ProductCommand {
     /// Add, fill, drain and remove servers until the product matches a file
     ///
     /// The file has one list for each group: groups = [["a:6379", "b:6379"], ["c:6379"]]. The first
-    /// server of a new group becomes its primary. In other groups, the order does not matter. The
-    /// command can be interrupted and repeated, and stops at every risk that needs a confirmation.
-    Apply {
-        /// The file; `-` reads standard input
-        file: std::path::PathBuf,
-        /// Make the changes; otherwise the plan is only shown
-        #[arg(long)]
-        yes: bool,
-        /// Only remove servers whose address matches this pattern, such as `cache-*`. Other servers
-        /// that are not listed stay, and keep their slots
-        #[arg(long, value_name = "PATTERN")]
-        within: Option<String>,
-        /// Skip the listed servers that the product does not have, because they do not run yet
-        #[arg(long)]
-        no_add: bool,
-    },
+    /// server of a new group becomes its primary. In other groups, the order only matters for
+    /// --primaries. A replica can move to another list. The command can be interrupted and repeated,
+    /// and stops at every risk that needs a confirmation.
+    Apply(ApplyArgs),
     /// Add and remove servers
     Group {
         #[command(subcommand)]
@@ -56,24 +44,25 @@ pub(crate) enum ProductCommand {
         #[arg(long, alias = "yes")]
         force: bool,
     },
-    /// Prepare the restart of a server, without losing writes
+    /// Prepare the restart of a server or of a machine, without losing writes
     ///
     /// If the server is a primary, a replica is promoted first. The command returns when you can
     /// stop the server. After its restart, the server is used as a replica.
     Maintenance {
-        /// The server
-        #[arg(value_name = "HOST:PORT", value_parser = values::server)]
-        server: BackendAddr,
+        /// The server, or a host for all its servers. If one of these has the port 6379, write `HOST:*`
+        #[arg(value_name = "HOST[:PORT]", value_parser = values::place)]
+        server: Place,
     },
     /// Let writes wait for replicas, so that a failover loses no acknowledged write
     Durability {
         /// `off`, `on`, or `strict`, which refuses writes while no replica is in sync
         mode: DurabilityMode,
     },
-    /// Show what would happen if the primary of a group died; changes nothing
+    /// Show what would happen if a primary died or a machine were lost; changes nothing
     Drill {
-        /// The number of the group
-        group: u16,
+        /// The number of a group, or a host
+        #[arg(value_name = "GROUP|HOST", value_parser = values::group_or_host)]
+        group: GroupOrHost,
     },
     /// Assign slots to the group that has their keys already; no key moves
     Assign {
@@ -166,6 +155,31 @@ pub(crate) enum ProductCommand {
     },
     #[command(flatten)]
     Backups(super::BackupCommand),
+}
+
+/// The arguments of `apply`.
+#[derive(Args)]
+#[expect(clippy::struct_excessive_bools, reason = "flags")]
+pub(crate) struct ApplyArgs {
+    /// The file; `-` reads standard input
+    pub(crate) file: std::path::PathBuf,
+    /// Make the changes; otherwise the plan is only shown
+    #[arg(long)]
+    pub(crate) yes: bool,
+    /// Only remove servers whose address matches this pattern, such as `cache-*`. Other servers
+    /// that are not listed stay, and keep their slots
+    #[arg(long, value_name = "PATTERN")]
+    pub(crate) within: Option<String>,
+    /// Skip the listed servers that the product does not have, because they do not run yet
+    #[arg(long)]
+    pub(crate) no_add: bool,
+    /// Make the first server of each list the primary of its group, for example after a reboot
+    #[arg(long)]
+    pub(crate) primaries: bool,
+    /// At the end, wait until all listed replicas have the keys of their primaries, and have restarted
+    /// if they are in maintenance
+    #[arg(long, requires = "yes")]
+    pub(crate) wait: bool,
 }
 
 impl ProductCommand {

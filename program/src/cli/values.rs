@@ -25,6 +25,41 @@ pub(crate) fn server(text: &str) -> Result<BackendAddr, String> {
     addr.parse::<BackendAddr>().map_err(|error| error.to_string())
 }
 
+/// A server, or all servers of a host.
+#[derive(Clone)]
+pub(crate) enum Place {
+    Server(BackendAddr),
+    Host(String),
+    /// Without a port: the server with the default port if the product has it, and otherwise its host.
+    Either(BackendAddr),
+}
+
+pub(super) fn place(text: &str) -> Result<Place, String> {
+    if let Some(host) = text.strip_suffix(":*") {
+        return Ok(Place::Host(server(host)?.host().to_owned()));
+    }
+    let addr = server(text)?;
+    let is_bare = text.trim_matches(['[', ']']).eq_ignore_ascii_case(addr.host());
+    Ok(if is_bare && addr.port() != 0 { Place::Either(addr) } else { Place::Server(addr) })
+}
+
+#[derive(Clone)]
+pub(crate) enum GroupOrHost {
+    Group(u16),
+    Host(String),
+}
+
+pub(super) fn group_or_host(text: &str) -> Result<GroupOrHost, String> {
+    if text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return text.parse().map(GroupOrHost::Group).map_err(|error| error.to_string());
+    }
+    match place(text)? {
+        Place::Host(host) => Ok(GroupOrHost::Host(host)),
+        Place::Either(addr) => Ok(GroupOrHost::Host(addr.host().to_owned())),
+        Place::Server(_) => Err("give the number of a group, or a host without a port".to_owned()),
+    }
+}
+
 /// Parses the addresses of servers, separated by commas.
 pub(super) fn servers(text: &str) -> Result<Vec<BackendAddr>, String> {
     text.split(',').map(server).collect()

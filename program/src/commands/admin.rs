@@ -56,8 +56,14 @@ async fn run_async(
             }
             _ => target::dashboard(args, config.as_ref()).await?,
         };
-        return product::run(&dashboard, (args.login.as_deref(), servers), command, args.json)
-            .await;
+        let others = if args.proxy.is_empty() { &args.dashboard[..] } else { &[] };
+        return product::run(
+            (&dashboard, others),
+            (args.login.as_deref(), servers),
+            command,
+            args.json,
+        )
+        .await;
     }
     run_for_proxy(args, config).await
 }

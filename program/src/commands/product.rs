@@ -6,6 +6,7 @@ mod client;
 mod ensure;
 mod import;
 pub(super) mod keys;
+mod machines;
 mod orders;
 mod progress;
 pub(super) mod slots;
@@ -32,12 +33,13 @@ use orders::order;
 
 /// Runs the command.
 pub(crate) async fn run(
-    addr: &BackendAddr,
+    (addr, others): (&BackendAddr, &[BackendAddr]),
     (login, servers): (Option<&str>, &Logins),
     command: &ProductCommand,
     is_json: bool,
 ) -> Result<(), Failure> {
-    let dashboard = Client::new(addr, login).with_confirmation(command.confirmation());
+    let dashboard =
+        Client::new(addr, login).with_others(others).with_confirmation(command.confirmation());
     let text = match command {
         ProductCommand::Keys { command } => {
             keys::run(&dashboard, command, servers, is_json).await?
@@ -53,6 +55,7 @@ async fn execute(
     command: &ProductCommand,
     is_json: bool,
 ) -> Result<String> {
+    let shown = |text: String| Ok(if is_json { serde_json::to_string(&text)? } else { text });
     match command {
         ProductCommand::Status => {
             let report = dashboard.product().await?;
@@ -62,10 +65,7 @@ async fn execute(
         ProductCommand::Events { limit, user } => {
             events(dashboard, *limit, user.as_deref(), is_json).await
         }
-        ProductCommand::Apply { file, yes, within, no_add } => {
-            let wanted = apply::wanted(dashboard, file, within.clone(), *no_add).await?;
-            apply::run(dashboard, &wanted, *yes, is_json).await
-        }
+        ProductCommand::Apply(args) => apply::run(dashboard, args, is_json).await,
         ProductCommand::Group { command: GroupCommand::CheckServer { server, run_id } } => {
             let report = dashboard.product().await?;
             let role = check_server::role(&report, server.as_str(), run_id.as_deref())
@@ -99,12 +99,12 @@ async fn execute(
         ProductCommand::Group { command: GroupCommand::Synchronize { servers, .. } } => {
             synchronize(dashboard, servers, is_json).await
         }
-        ProductCommand::Maintenance { .. }
-        | ProductCommand::Drill { .. }
-        | ProductCommand::Durability { .. } => {
-            let body = dashboard.migration_order(&order(dashboard, command).await?, false).await?;
-            let text = || parse::<String>(body.as_bytes());
-            Ok(if is_json { body } else { text().map_err(|error| anyhow!("{error}"))? })
+        ProductCommand::Maintenance { server } => {
+            shown(machines::maintain(dashboard, server).await?)
+        }
+        ProductCommand::Drill { group } => shown(machines::drill(dashboard, group).await?),
+        ProductCommand::Durability { .. } => {
+            shown(dashboard.text_of(&order(dashboard, command).await?).await?)
         }
         command => change(dashboard, command, is_json).await,
     }

@@ -163,7 +163,7 @@ impl Scene<'_> {
         }
     }
 
-    /// Repeats an interrupted `apply`, and then adds the servers again, as new ones.
+    /// Repeats an interrupted `apply`, adds the servers again as new ones, and returns to the listed primaries.
     pub(crate) fn restore_group(&mut self) {
         let Some(child) = self.applying.take() else { return };
         let removed = self.owners[self.moved.0.start];
@@ -184,6 +184,11 @@ impl Scene<'_> {
             }
         }
         self.apply(None).expect("Y-3: `apply` adds a group");
+        self.site.settle();
+        let line = self.apply_command(None) + " --primaries --wait";
+        self.site.admin(&line).expect("Y-3: `apply` returns to the listed primaries");
+        let is_listed = |server: &usize| server.is_multiple_of(self.site.group_size());
+        assert!(self.site.primaries().iter().all(is_listed), "Y-3: a listed primary is a replica");
     }
 
     /// Returns when keys move, or the command has ended.

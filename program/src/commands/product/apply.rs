@@ -4,6 +4,7 @@
 //!
 //! Bounds: [`SYNC_TIMEOUT`] for replicas. Migrations take their time, and their problems are shown.
 
+mod places;
 mod plan;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +12,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use admin_api::moves::SCRIPTS_ADVICE;
-use admin_api::product::{FlawReport, ProductReport};
+use admin_api::product::{FlawReport, ProductReport, ServerReport};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use dashboard::{Allowed, Order};
 use routing::BackendAddr;
@@ -21,7 +22,7 @@ use self::plan::{Change, Plan, Wanted};
 use super::progress::{self, Step};
 use super::{Client, ensure};
 use crate::admin::error::RequestError;
-use crate::cli::{settings, values};
+use crate::cli::{ApplyArgs, settings, values};
 use crate::commands::slots::{show, warn};
 use crate::process::output::Failure;
 
@@ -34,40 +35,33 @@ struct File {
 }
 
 /// The groups of a file, as the options limit them.
-pub(super) async fn wanted(
-    dashboard: &Client<'_>,
-    file: &Path,
-    within: Option<String>,
-    skips_new: bool,
-) -> Result<Wanted> {
+async fn wanted(dashboard: &Client<'_>, args: &ApplyArgs) -> Result<Wanted> {
+    let (file, within) = (&args.file, args.within.clone());
     let mut groups = read(file).with_context(|| format!("`{}`", file.display()))?;
     ensure!(
         !groups.is_empty() || within.is_some(),
         "`{}`: `groups` needs at least one group",
         file.display()
     );
-    if skips_new {
-        let report = dashboard.product().await?;
+    if args.no_add {
+        let report = dashboard.next_product().await?;
         groups.retain_mut(|servers| {
             servers.retain(|addr| report.group_of(addr.as_str()).is_some());
             !servers.is_empty()
         });
     }
-    Ok(Wanted { groups, within })
+    Ok(Wanted { groups, within, has_primaries: args.primaries })
 }
 
-pub(super) async fn run(
-    dashboard: &Client<'_>,
-    wanted: &Wanted,
-    is_confirmed: bool,
-    is_json: bool,
-) -> Result<String> {
-    let first = Plan::of(&dashboard.product().await?, wanted)?;
-    let lines = Vec::from_iter(first.changes.iter().map(ToString::to_string));
-    let warnings = check_servers(dashboard, wanted, &first).await?;
+pub(super) async fn run(dashboard: &Client<'_>, args: &ApplyArgs, is_json: bool) -> Result<String> {
+    let (wanted, is_confirmed) = (&wanted(dashboard, args).await?, args.yes);
+    let report = dashboard.next_product().await?;
+    let first = Plan::of(&report, wanted)?;
+    let lines = Vec::from_iter(first.changes.iter().map(|change| first.line(&report, change)));
+    let warnings = check_servers(dashboard, &first).await?;
     let mut done = Vec::new();
     while is_confirmed
-        && let report = dashboard.product().await?
+        && let report = dashboard.next_product().await?
         && let plan = Plan::of(&report, wanted)?
         && let Some(change) = plan.changes.first()
     {
@@ -75,12 +69,15 @@ pub(super) async fn run(
             done.iter().filter(|it| *it == change).count() < 3,
             "something else changes the product, and undoes this step: {change}"
         );
-        show(&format!("{change}\n"));
-        execute(dashboard, &report, &plan, change, &wanted.groups)
+        show(&format!("{}\n", plan.line(&report, change)));
+        execute(dashboard, &report, &plan, change)
             .await
             .map_err(|error| with_way_on(error, &plan.confirmations(&report, change)))
             .with_context(|| change.to_string())?;
         done.push(change.clone());
+    }
+    if args.wait {
+        wait_for_servers(dashboard, |_, server| wanted.lists(&server.addr)).await?;
     }
     Ok(match () {
         () if is_json => {
@@ -95,16 +92,12 @@ pub(super) async fn run(
 }
 
 /// Refuses a plan with a step that would fail or lose keys. Shows the other flaws of the servers, and returns them.
-async fn check_servers(
-    dashboard: &Client<'_>,
-    wanted: &Wanted,
-    plan: &Plan<'_>,
-) -> Result<Vec<String>> {
+async fn check_servers(dashboard: &Client<'_>, plan: &Plan<'_>) -> Result<Vec<String>> {
     if plan.changes.is_empty() {
         return Ok(Vec::new());
     }
     let groups =
-        wanted.groups.iter().map(|group| group.iter().map(ToString::to_string).collect()).collect();
+        plan.settled.iter().map(|group| group.iter().map(ToString::to_string).collect()).collect();
     let flaws: Vec<FlawReport> = match dashboard.order(&Order::CheckServers { groups }).await {
         Ok(body) => serde_json::from_str(&body).context("read the flaws of the servers")?,
         // A dashboard of 0.3.0, or a user who may only read. Each step still has its own checks.
@@ -187,7 +180,6 @@ async fn execute(
     report: &ProductReport,
     plan: &Plan<'_>,
     change: &Change,
-    wanted: &[Vec<BackendAddr>],
 ) -> Result<()> {
     let (send, allow) = (
         async |order| dashboard.migration_order(&order, false).await.map(drop),
@@ -196,7 +188,7 @@ async fn execute(
     match change.clone() {
         Change::KeepGroup(group) => send(Order::CancelDrain { group }).await,
         Change::AddGroup(_) | Change::AddReplica(..) => {
-            ensure::run(dashboard, wanted).await.map(drop)
+            ensure::run(dashboard, &plan.settled).await.map(drop)
         }
         Change::AwaitMigrations => progress::wait_arrived(dashboard, &BTreeMap::new()).await,
         Change::Spread(_) => {
@@ -213,10 +205,24 @@ async fn execute(
             send(Order::DrainGroup { group, allow }).await?;
             progress::wait_drained(dashboard, group).await
         }
+        Change::MoveReplica(group, addr, mate) => {
+            wait_synchronized(dashboard, plan, group).await?;
+            let target = report.group_of(&mate).context("its new group has just been removed")?.id;
+            let mut servers = report.groups.iter().flat_map(|group| &group.servers);
+            let datacenter = servers.find(|it| it.addr == addr).map(|it| it.datacenter.clone());
+            send(Order::RemoveServer { group, addr: addr.clone() }).await?;
+            send(Order::AddReplica {
+                group: target,
+                addr,
+                datacenter: datacenter.unwrap_or_default(),
+            })
+            .await?;
+            wait_synchronized(dashboard, plan, target).await
+        }
         Change::Promote(group, addr) => {
             wait_synchronized(dashboard, plan, group).await?;
             // The priority of a new replica is only known now.
-            if !plan.renewed(&dashboard.product().await?)?.changes.contains(change) {
+            if !plan.renewed(&dashboard.next_product().await?)?.changes.contains(change) {
                 return Ok(());
             }
             send(Order::Promote { group, addr }).await
@@ -230,17 +236,27 @@ async fn execute(
 
 /// A group must not lose a server before the listed ones have its keys.
 async fn wait_synchronized(dashboard: &Client<'_>, plan: &Plan<'_>, id: u16) -> Result<()> {
+    let is_awaited = |group, server: &ServerReport| group == id && plan.lists(id, &server.addr);
+    wait_for_servers(dashboard, is_awaited).await
+}
+
+/// Waits until these replicas have the keys of their primaries, and none is about to stop.
+async fn wait_for_servers(
+    dashboard: &Client<'_>,
+    is_awaited: impl Fn(u16, &ServerReport) -> bool,
+) -> Result<()> {
     let step = |report: &ProductReport| {
-        let replicas = report
-            .groups
-            .iter()
-            .filter(|group| group.id == id)
-            .flat_map(|group| group.servers.iter().skip(1));
-        let behind =
-            replicas.filter(|it| plan.lists(id, &it.addr)).find(|it| !report.is_synchronized(it));
-        Ok(behind.map_or(Step::Ended(()), |it| {
-            Step::Running(format!("waiting until {} has the keys of its primary", it.addr))
-        }))
+        for group in &report.groups {
+            for server in group.servers.iter().skip(1).filter(|it| is_awaited(group.id, it)) {
+                let event = match () {
+                    () if server.is_in_maintenance => "has restarted after its maintenance",
+                    () if !report.is_synchronized(server) => "has the keys of its primary",
+                    () => continue,
+                };
+                return Ok(Step::Running(format!("waiting until {} {event}", server.addr)));
+            }
+        }
+        Ok(Step::Ended(()))
     };
     tokio::time::timeout(SYNC_TIMEOUT, progress::follow(dashboard, step))
         .await

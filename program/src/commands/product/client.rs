@@ -1,6 +1,6 @@
 //! The HTTP API of a dashboard. Errors name the dashboard.
 //!
-//! Bounds: [`CONNECT_TIMEOUT`] and [`RESPONSE_TIMEOUT`].
+//! Bounds: [`CONNECT_TIMEOUT`] and [`RESPONSE_TIMEOUT`] for each dashboard; [`ELECTION_TIME`].
 
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use admin_api::product::{ProductReport, WARNING_PREFIX, WARNING_SECONDS};
 use anyhow::{Context as _, Result};
 use dashboard::Order;
 use routing::BackendAddr;
+use tokio::time::{Instant, sleep};
 
 use crate::admin::error::RequestError;
 use crate::commands::slots::{Accepted, confirming, warn};
@@ -26,10 +27,15 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a response. An order waits for proxies.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// How long the dashboards may be without a leader after it has stopped in order.
+const ELECTION_TIME: Duration = Duration::from_secs(5);
+
 /// A dashboard.
 pub(crate) struct Client<'a> {
     http: HttpClient,
     pub(super) addr: &'a BackendAddr,
+    /// Further dashboards of the product, for requests that the first one cannot get.
+    others: &'a [BackendAddr],
     /// `user:password`.
     login: Option<&'a str>,
     /// The flag that confirms a risk for keys, and whether it is given.
@@ -38,7 +44,17 @@ pub(crate) struct Client<'a> {
 
 impl<'a> Client<'a> {
     pub(crate) fn new(addr: &'a BackendAddr, login: Option<&'a str>) -> Self {
-        Self { http: HttpClient::new(CONNECT_TIMEOUT), addr, login, confirmation: None }
+        Self {
+            http: HttpClient::new(CONNECT_TIMEOUT),
+            addr,
+            others: &[],
+            login,
+            confirmation: None,
+        }
+    }
+
+    pub(crate) fn with_others(self, others: &'a [BackendAddr]) -> Self {
+        Self { others, ..self }
     }
 
     pub(crate) fn with_confirmation(self, confirmation: Option<(&'static str, bool)>) -> Self {
@@ -48,6 +64,23 @@ impl<'a> Client<'a> {
     pub(crate) async fn product(&self) -> Result<ProductReport> {
         let body = self.request(Method::GET, "/api/keyway/product", &[], Vec::new()).await?;
         serde_json::from_str(&body).with_context(|| format!("read the response of {}", self.addr))
+    }
+
+    /// The same for a command that outlasts a change of the leader, during which dashboards refuse requests.
+    pub(super) async fn next_product(&self) -> Result<ProductReport> {
+        let deadline = Instant::now() + ELECTION_TIME;
+        loop {
+            match self.product().await {
+                Err(error)
+                    if Instant::now() < deadline
+                        && RequestError::refusal_of(&error)
+                            .is_some_and(|it| !it.contains(": 401,")) =>
+                {
+                    sleep(ELECTION_TIME / 20).await;
+                }
+                result => return result,
+            }
+        }
     }
 
     /// Sends an order and returns the response.
@@ -96,6 +129,12 @@ impl<'a> Client<'a> {
         Ok(response)
     }
 
+    /// Sends an order whose result is a text.
+    pub(super) async fn text_of(&self, order: &Order) -> Result<String> {
+        let body = self.migration_order(order, false).await?;
+        serde_json::from_str(&body).with_context(|| format!("read the response of {}", self.addr))
+    }
+
     /// Shows the warnings about the order that was just accepted. It runs even if the events cannot be read.
     async fn show_warning(&self) {
         let events = self.product().await.map(|product| product.events).unwrap_or_default();
@@ -113,8 +152,27 @@ impl<'a> Client<'a> {
         query: &[(&str, &str)],
         body: Vec<u8>,
     ) -> Result<String> {
-        let (addr, is_change) = (self.addr, method != Method::GET);
-        let request = self.http.request(method, &url_of(self.addr, path));
+        let mut result =
+            self.request_at(self.addr, method.clone(), path, query, body.clone()).await;
+        for addr in self.others.iter().filter(|addr| *addr != self.addr) {
+            if matches!(&result, Err(error) if matches!(error.downcast_ref(), Some(RequestError::Failed(_))))
+            {
+                result = self.request_at(addr, method.clone(), path, query, body.clone()).await;
+            }
+        }
+        result
+    }
+
+    async fn request_at(
+        &self,
+        addr: &BackendAddr,
+        method: Method,
+        path: &str,
+        query: &[(&str, &str)],
+        body: Vec<u8>,
+    ) -> Result<String> {
+        let is_change = method != Method::GET;
+        let request = self.http.request(method, &url_of(addr, path));
         let mut request = request.query(&query).context("write the request")?;
         if let Some(login) = self.login {
             let (user, password) = login.split_once(':').unwrap_or((login, ""));

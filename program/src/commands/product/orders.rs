@@ -21,7 +21,9 @@ pub(super) async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> R
     Ok(match command {
         // These have no order, or one with a response.
         ProductCommand::Status
-        | ProductCommand::Apply { .. }
+        | ProductCommand::Apply(_)
+        | ProductCommand::Maintenance { .. }
+        | ProductCommand::Drill { .. }
         | ProductCommand::Events { .. }
         | ProductCommand::Keys { .. }
         | ProductCommand::Import { .. }
@@ -32,10 +34,8 @@ pub(super) async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> R
             let (group, addr) = (group_of(dashboard, server).await?, server.to_string());
             Order::Promote { group, addr }
         }
-        ProductCommand::Maintenance { server } => Order::Maintain { addr: server.to_string() },
         ProductCommand::Backups(command) => crate::commands::backups::order(command)?,
         ProductCommand::Durability { mode } => Order::SetDurability { mode: *mode },
-        ProductCommand::Drill { group } => Order::Drill { group: *group },
         ProductCommand::Assign { to, slots, yes } => {
             if !yes {
                 check_offline(dashboard, slots).await?;

@@ -1,6 +1,6 @@
 //! The problems of the groups, the slots and the Sentinels.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use admin_api::product::{EventReport, SilentPrimaryReport};
 use coordinator::codis3::Group;
@@ -59,8 +59,26 @@ pub(crate) fn of_groups(
         };
         let (primaries, others): (Vec<_>, Vec<_>) = product.groups().filter_map(problems).unzip();
         let of_groups = primaries.into_iter().flatten().chain(others.into_iter().flatten());
-        of_groups.chain(of_peers(product, &last)).collect()
+        of_groups.chain(of_peers(product, &last)).chain(shared_hosts(product)).collect()
     })
+}
+
+/// The groups whose replicas do not survive the machine of their primary, although the product has other machines.
+fn shared_hosts(product: &Product) -> Vec<Problem> {
+    let hosts = |group: &Group| {
+        BTreeSet::from_iter(group.servers.iter().map(|it| routing::machine_of(&it.addr)))
+    };
+    let all = BTreeSet::from_iter(product.groups().flat_map(hosts));
+    let warning = |group: &Group| {
+        let mut own = hosts(group);
+        let host = own.pop_first().filter(|_| own.is_empty() && group.servers.len() > 1)?;
+        let text = format!(
+            "group {}: all its servers are on {host}, so the loss of that machine loses its keys. Give it a replica on another one",
+            group.id
+        );
+        Some(Problem::new("shared_host", text).warning().of_group(group.id))
+    };
+    product.groups().filter(|_| all.len() > 1).filter_map(warning).collect()
 }
 
 /// What the primaries with slots lack of each other.

@@ -81,10 +81,12 @@ pub(crate) async fn check_replica(
     }
     let extent = control.histories.of(group).extent(&state);
     let is_copy = extent.is_some_and(|extent| !extent.has_diverged && !extent.has_own_writes);
-    if is_copy
-        || (state.is_linked() && state.follows(&primary))
-        || (state.keys == 0 && !state.is_loading)
-    {
+    // A replica that moves between groups only has keys that its primary keeps.
+    let follows_member = control.read(|product| {
+        let mut primaries = product.groups().filter_map(|group| product.primary(group.id));
+        primaries.any(|primary| state.follows(primary))
+    });
+    if is_copy || (state.is_linked() && follows_member) || (state.keys == 0 && !state.is_loading) {
         return Ok(());
     }
     guard::require(

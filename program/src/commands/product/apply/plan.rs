@@ -1,6 +1,6 @@
 //! The difference between a product and a list of groups. Pure.
 //!
-//! A listed group is the one that has any of its servers, so a failover makes no difference. Slots are only spread if a group comes
+//! A listed group is the one that has its servers, so a failover makes no difference. Slots are only spread if a group comes
 //! or goes, which keeps a balance by memory or load.
 
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use anyhow::{Result, ensure};
 use dashboard::product::slot_set;
 use routing::BackendAddr;
 
-use crate::commands::product::ensure::group_of;
+use super::places;
 use crate::start::Listed;
 
 /// What the product should have.
@@ -19,14 +19,20 @@ pub(crate) struct Wanted {
     pub(super) groups: Vec<Vec<BackendAddr>>,
     /// The pattern of the servers that may be removed. `None`: all.
     pub(super) within: Option<String>,
+    /// The first server of each group should be its primary.
+    pub(super) has_primaries: bool,
 }
 
 impl Wanted {
+    pub(super) fn lists(&self, addr: &str) -> bool {
+        self.groups.iter().flatten().any(|listed| listed.as_str() == addr)
+    }
+
     fn may_remove(&self, addr: &str) -> bool {
         self.within.as_ref().is_none_or(|it| command::glob_matches(it.as_bytes(), addr.as_bytes()))
     }
 
-    fn may_remove_group(&self, group: &GroupReport) -> bool {
+    pub(super) fn may_remove_group(&self, group: &GroupReport) -> bool {
         let are_within = group.servers.iter().all(|server| self.may_remove(&server.addr));
         self.within.is_none() || (are_within && !group.servers.is_empty())
     }
@@ -39,6 +45,8 @@ pub(super) enum Change {
     AddGroup(String),
     AddReplica(u16, String),
     AwaitMigrations,
+    /// From a group to that of another server.
+    MoveReplica(u16, String, String),
     Promote(u16, String),
     RemoveServer(u16, String),
     Spread(usize),
@@ -52,6 +60,9 @@ impl fmt::Display for Change {
             Self::AddGroup(servers) => write!(f, "add a group with {servers}"),
             Self::AddReplica(id, addr) => write!(f, "add the replica {addr} to group {id}"),
             Self::AwaitMigrations => write!(f, "wait for the running migrations"),
+            Self::MoveReplica(id, addr, to) => {
+                write!(f, "move the replica {addr} from group {id} to the group of {to}")
+            }
             Self::Promote(id, addr) => write!(f, "make {addr} the primary of group {id}"),
             Self::RemoveServer(id, addr) => write!(f, "remove {addr} from group {id}"),
             Self::Spread(1) => write!(f, "move all slots to the listed group"),
@@ -63,6 +74,8 @@ impl fmt::Display for Change {
 
 pub(super) struct Plan<'w> {
     pub(super) changes: Vec<Change>,
+    /// The lists of the file, without the servers that still belong to another group.
+    pub(super) settled: Vec<Vec<BackendAddr>>,
     /// The listed servers of the groups that exist.
     kept: BTreeMap<u16, &'w [BackendAddr]>,
     wanted: &'w Wanted,
@@ -76,17 +89,20 @@ impl<'w> Plan<'w> {
             "slots {} are offline: assign them first",
             report.offline
         );
-        let (mut plan, mut changes) =
-            (Self { changes: Vec::new(), kept: BTreeMap::new(), wanted }, Vec::new());
-        for servers in &wanted.groups {
-            match group_of(report, servers)? {
-                Some(id) => ensure!(
-                    plan.kept.insert(id, servers).is_none(),
-                    "two groups of the file have servers of group {id}"
-                ),
-                None => changes.push(Change::AddGroup(Listed(servers, ", ").to_string())),
+        let ids = places::matched(report, &wanted.groups)?;
+        let (mut kept, mut settled, mut changes) = (BTreeMap::new(), Vec::new(), Vec::new());
+        for (id, servers) in ids.iter().zip(&wanted.groups) {
+            let is_settled = |addr: &&BackendAddr| {
+                report.group_of(addr.as_str()).is_none_or(|group| Some(group.id) == *id)
+            };
+            let own = Vec::from_iter(servers.iter().filter(is_settled).cloned());
+            match id {
+                Some(id) => drop(kept.insert(*id, servers.as_slice())),
+                None => changes.push(Change::AddGroup(Listed(&own, ", ").to_string())),
             }
+            settled.push(own);
         }
+        let plan = Self { changes: Vec::new(), settled, kept, wanted };
         let is_uneven =
             |group: &GroupReport| plan.kept.contains_key(&group.id) == group.slots.is_empty();
         let spreads = plan.changed(report).any(is_uneven) && !plan.moves(report).is_empty();
@@ -94,27 +110,107 @@ impl<'w> Plan<'w> {
             (!changes.is_empty() || spreads).then_some(Change::Spread(wanted.groups.len())),
         );
         changes.extend((!report.moving_slots().is_empty()).then_some(Change::AwaitMigrations));
-        for GroupReport { id, servers, is_draining, .. } in plan.changed(report) {
-            let Some(listed) = plan.kept.get(id) else {
-                changes.push(Change::RemoveGroup(*id));
-                continue;
-            };
-            changes.extend(is_draining.then_some(Change::KeepGroup(*id)));
-            let missing = listed.iter().filter(|addr| report.group_of(addr.as_str()).is_none());
-            changes.extend(missing.map(|addr| Change::AddReplica(*id, addr.to_string())));
-            let is_surplus = |addr: &str| !plan.lists(*id, addr) && wanted.may_remove(addr);
-            for (place, server) in servers.iter().enumerate().filter(|(_, it)| is_surplus(&it.addr))
-            {
-                let is_declined = |addr: &&BackendAddr| {
-                    servers.iter().any(|it| it.addr == addr.as_str() && it.priority == Some(0))
-                };
-                let heir = listed.iter().min_by_key(is_declined).filter(|_| place == 0);
-                changes.extend(heir.map(|addr| Change::Promote(*id, addr.to_string())));
-                changes.push(Change::RemoveServer(*id, server.addr.clone()));
-            }
+        let mut later = Vec::new();
+        for group in plan.changed(report) {
+            plan.change_group(report, group, &mut changes, &mut later);
         }
         changes.sort();
+        later.sort();
+        let mut transfers = Vec::new();
+        for places::Transfer { addr, from, to } in places::transfers(report, wanted, &ids)? {
+            let is_primary = from.servers.first().is_some_and(|it| it.addr == addr);
+            transfers.extend(plan.promotion(from).filter(|_| is_primary));
+            let mate = plan.settled.get(to).and_then(|own| own.first());
+            transfers.extend(mate.map(|it| Change::MoveReplica(from.id, addr, it.to_string())));
+        }
+        let place = changes.partition_point(|change| *change <= Change::AwaitMigrations);
+        changes.splice(place..place, transfers);
+        changes.extend(later);
+        for group in report.groups.iter().filter(|_| wanted.has_primaries) {
+            let promotion = plan.listed_primary(group).filter(|it| !changes.contains(it));
+            changes.extend(promotion);
+        }
         Ok(Self { changes, ..plan })
+    }
+
+    /// `later`: what has to wait for a server of a group that is removed.
+    fn change_group(
+        &self,
+        report: &ProductReport,
+        group: &GroupReport,
+        changes: &mut Vec<Change>,
+        later: &mut Vec<Change>,
+    ) {
+        let id = group.id;
+        let Some(listed) = self.kept.get(&id) else {
+            return changes.push(Change::RemoveGroup(id));
+        };
+        changes.extend(group.is_draining.then_some(Change::KeepGroup(id)));
+        let waiting = later.len();
+        for addr in *listed {
+            let change = Change::AddReplica(id, addr.to_string());
+            match report.group_of(addr.as_str()) {
+                None => changes.push(change),
+                Some(other) if !self.kept.contains_key(&other.id) => later.push(change),
+                Some(_) => {}
+            }
+        }
+        let changes = if later.len() > waiting { later } else { changes };
+        let is_surplus = |addr: &str| !self.wanted.lists(addr) && self.wanted.may_remove(addr);
+        for (place, server) in group.servers.iter().enumerate() {
+            if is_surplus(&server.addr) {
+                changes.extend(self.promotion(group).filter(|_| place == 0));
+                changes.push(Change::RemoveServer(id, server.addr.clone()));
+            }
+        }
+    }
+
+    /// That of the first listed server that is or can be in the group, and does not decline.
+    fn promotion(&self, group: &GroupReport) -> Option<Change> {
+        let listed = self.kept.get(&group.id)?;
+        let own = self.settled.iter().find(|own| own.iter().any(|addr| listed.contains(addr)))?;
+        let heir = own.iter().min_by_key(|addr| declines(group, addr))?;
+        Some(Change::Promote(group.id, heir.to_string()))
+    }
+
+    /// The promotion of the first listed server, if it is not the primary.
+    fn listed_primary(&self, group: &GroupReport) -> Option<Change> {
+        let first = self.kept.get(&group.id)?.iter().min_by_key(|addr| declines(group, addr))?;
+        (group.servers.first()?.addr != first.as_str())
+            .then(|| Change::Promote(group.id, first.to_string()))
+    }
+
+    /// The line of a change, with the servers and keys that it concerns.
+    pub(super) fn line(&self, report: &ProductReport, change: &Change) -> String {
+        let keys = |group: &GroupReport| {
+            let known = group.servers.first().filter(|primary| primary.error.is_none());
+            known.map(|primary| primary.keys)
+        };
+        let amount = |keys: Option<u64>| {
+            keys.map_or_else(
+                || "an unknown number of keys".to_owned(),
+                |it| format!("about {it} keys"),
+            )
+        };
+        match change {
+            Change::RemoveGroup(id) => {
+                let group = report.groups.iter().filter(|group| group.id == *id);
+                let servers = group.clone().flat_map(|group| &group.servers);
+                let addrs = Vec::from_iter(servers.map(|server| server.addr.as_str()));
+                let keys = amount(group.filter(|it| !it.slots.is_empty()).map(keys).sum());
+                format!("{change} {}, which have {keys} now", addrs.join(", "))
+            }
+            Change::Spread(count) => {
+                let total: usize = self.changed(report).map(|group| group.slots.len()).sum();
+                let leaving = |group: &GroupReport| {
+                    let share = if self.kept.contains_key(&group.id) { total / count } else { 0 };
+                    let (all, rest) = (group.slots.len(), group.slots.len().saturating_sub(share));
+                    if rest == 0 { Some(0) } else { Some(keys(group)? * rest as u64 / all as u64) }
+                };
+                format!("{change}, which moves {}", amount(self.changed(report).map(leaving).sum()))
+            }
+            _ => change.to_string(),
+        }
     }
 
     /// The plan for a later state.
@@ -140,7 +236,9 @@ impl<'w> Plan<'w> {
             | Change::AddReplica(..)
             | Change::AwaitMigrations => return Vec::new(),
             Change::Promote(_, addr) => format!("promote {addr} --force"),
-            Change::RemoveServer(_, addr) => format!("group remove-server {addr} --yes"),
+            Change::RemoveServer(_, addr) | Change::MoveReplica(_, addr, _) => {
+                format!("group remove-server {addr} --yes")
+            }
             Change::RemoveGroup(id) => format!("group drain {id} --yes"),
             Change::Spread(_) => {
                 let moves = self.moves(report);
@@ -172,4 +270,9 @@ impl<'w> Plan<'w> {
         }
         spare.into_iter().zip(receivers).collect()
     }
+}
+
+/// Whether a server has the `replica-priority` 0.
+fn declines(group: &GroupReport, addr: &BackendAddr) -> bool {
+    group.servers.iter().any(|it| it.addr == addr.as_str() && it.priority == Some(0))
 }

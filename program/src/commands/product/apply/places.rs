@@ -1,0 +1,96 @@
+//! Which group each list of the file stands for, and in which order servers can change their groups. Pure.
+
+use std::cmp::Reverse;
+
+use admin_api::product::{GroupReport, ProductReport};
+use anyhow::{Result, bail, ensure};
+use routing::BackendAddr;
+
+use super::plan::Wanted;
+
+/// A server that leaves a group which stays.
+pub(super) struct Transfer<'r> {
+    pub(super) addr: String,
+    pub(super) from: &'r GroupReport,
+    /// The place of its list in the file.
+    pub(super) to: usize,
+}
+
+/// The group of each list; `None`: a new one. A group belongs to the list that begins with one of its servers, and otherwise to the one with most of them.
+///
+/// Each step of a plan only strengthens these pairs, so they do not change while it runs.
+pub(super) fn matched(
+    report: &ProductReport,
+    lists: &[Vec<BackendAddr>],
+) -> Result<Vec<Option<u16>>> {
+    let group_of = |addr: &BackendAddr| report.group_of(addr.as_str()).map(|group| group.id);
+    let mut pairs = Vec::new();
+    for (place, list) in lists.iter().enumerate() {
+        let groups = Vec::from_iter(list.iter().map(group_of));
+        for (rank, id) in groups.iter().enumerate().filter_map(|(at, id)| Some((at, (*id)?))) {
+            let shared = groups.iter().filter(|other| **other == Some(id)).count();
+            pairs.push((rank > 0, Reverse(shared), place, id));
+        }
+    }
+    pairs.sort_unstable();
+    let mut ids = vec![None; lists.len()];
+    for (_, _, place, id) in pairs {
+        if !ids.contains(&Some(id))
+            && let Some(free @ None) = ids.get_mut(place)
+        {
+            *free = Some(id);
+        }
+    }
+    for (list, _) in lists.iter().zip(&ids).filter(|(_, id)| id.is_none()) {
+        if let Some(groups) = list.iter().map(group_of).collect::<Option<Vec<_>>>()
+            && let Some(id) = groups.first()
+        {
+            bail!(
+                "two groups of the file have servers of group {id}, and a new group needs an empty server"
+            );
+        }
+    }
+    Ok(ids)
+}
+
+/// In an order in which each group keeps a listed replica, if it has to end with one.
+pub(super) fn transfers<'r>(
+    report: &'r ProductReport,
+    wanted: &Wanted,
+    ids: &[Option<u16>],
+) -> Result<Vec<Transfer<'r>>> {
+    let mut open = Vec::new();
+    // For each list, how many of its servers its group can have beyond those that protect it.
+    let mut spare = Vec::new();
+    for (to, (list, id)) in wanted.groups.iter().zip(ids).enumerate() {
+        let mut present = list.len();
+        for addr in list {
+            let Some(from) = report.group_of(addr.as_str()).filter(|it| Some(it.id) != *id) else {
+                continue;
+            };
+            present -= 1;
+            match ids.iter().position(|id| *id == Some(from.id)) {
+                Some(source) => open.push((source, Transfer { addr: addr.to_string(), from, to })),
+                None => ensure!(
+                    wanted.may_remove_group(from),
+                    "{addr} belongs to group {}, which --within keeps as it is",
+                    from.id
+                ),
+            }
+        }
+        spare.push(present.cast_signed() - list.len().min(2).cast_signed());
+    }
+    let mut ordered = Vec::new();
+    while let Some(next) = open.iter().position(|(source, _)| spare.get(*source) >= Some(&0)) {
+        let (_, transfer) = open.remove(next);
+        spare.get_mut(transfer.to).into_iter().for_each(|count| *count += 1);
+        ordered.push(transfer);
+    }
+    if let Some((_, Transfer { addr, from, .. })) = open.first() {
+        bail!(
+            "moving {addr} would leave group {} without a replica: first apply a file that gives this group another one",
+            from.id
+        );
+    }
+    Ok(ordered)
+}
