@@ -16,6 +16,21 @@ tests:
           - { labels: '{product="waiting"}', value: 1 }
           - { labels: '{product="stopped"}', value: 1 }
 
+  - name: a backup that never succeeds has an alert, whichever dashboard leads
+    interval: 1m
+    input_series:
+      - { series: 'keyway_dashboard_info{instance="a", product="one"}', values: 1+0x1700 }
+      - { series: 'keyway_dashboard_info{instance="b", product="one"}', values: 1+0x1700 }
+      - { series: 'keyway_product_findings{instance="a", kind="no_backup"}', values: 1+0x800 stale }
+      - { series: 'keyway_product_findings{instance="b", kind="no_backup"}', values: _x803 1+0x897 }
+    promql_expr_test:
+      - expr: count by (product) (ALERTS{alertname="KeywayBackupMissing", alertstate="firing"})
+        eval_time: 25h
+        exp_samples: []
+      - expr: count by (product) (ALERTS{alertname="KeywayBackupMissing", alertstate="firing"})
+        eval_time: 27h
+        exp_samples: [{ labels: '{product="one"}', value: 1 }]
+
   - name: each problem has an alert, and a harmless warning has none
     interval: 1m
     input_series:

@@ -117,6 +117,9 @@ settings! {
     /// an isolated one refuses them. Always lower than the number of its replicas. 0: the dashboard
     /// does not change this setting of the servers.
     min_replicas_to_write: Count = 0;
+    /// A timer saves the keys. Until its first success, `status` warns. An alert fires
+    /// after 26 hours without one.
+    backup_scheduled: Switch = false;
 
     ["Redis Sentinels (docs/operating/sentinel.md)"]
 

@@ -40,7 +40,7 @@ groups:
           description: "It cannot evict keys, and refuses writes at 100%. Raise the limit, or add a group and rebalance."
 
       - alert: KeywayFailoverAtRisk
-        expr: keyway_product_findings{kind=~"missing_dashboard|silent_member|fixed_role|replication_port|too_few_replicas|expected_restore"} > 0
+        expr: keyway_product_findings{kind=~"missing_dashboard|silent_member|shared_host|fixed_role|replication_port|too_few_replicas|expected_restore"} > 0
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -145,6 +145,17 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The last backup of the keys is {{ $value | humanizeDuration }} old"
+          description: "Look at the output of the job that runs `keyway admin keys save`."
+
+      - alert: KeywayBackupMissing
+        # By product, and over ten minutes, so that a new leader does not restart the wait.
+        expr: >-
+          count by (product) (last_over_time(keyway_dashboard_info[10m])
+          and on (instance) max_over_time(keyway_product_findings{kind="no_backup"}[10m]) > 0)
+        for: 26h
+        labels: { severity: warning }
+        annotations:
+          summary: "No scheduled backup of {{ $labels.product }} has ever succeeded"
           description: "Look at the output of the job that runs `keyway admin keys save`."
 
       - alert: KeywayMigrationStuck

@@ -197,6 +197,7 @@ fn settings(config: &DashboardConfig, model: Dashboard, security: &Security) -> 
         batches_max: config.migration_parallel_groups,
         promotion_timeout: config.promotion_timeout,
         min_replicas_to_write: config.min_replicas_to_write,
+        expects_backups: config.backup_scheduled,
         failover: FailoverSettings {
             mode: config.failover,
             after: config.failover_after,

@@ -31,6 +31,8 @@ pub struct DashboardSettings {
     pub failover: FailoverSettings,
     /// The replicas that a primary needs to accept writes; 0: the dashboard does not set it.
     pub min_replicas_to_write: usize,
+    /// A timer is expected to save the keys.
+    pub expects_backups: bool,
     /// How Sentinels monitor the groups.
     pub sentinels: SentinelSettings,
     /// The time limits of the coordinator.

@@ -182,6 +182,10 @@ impl Leader {
         problems.extend(self.health.problems(control));
         problems.extend(self.operations.migrations.problems());
         problems.extend(self.operations.imports.problem());
+        if control.settings.expects_backups && self.operations.backups.last_backup.get().is_none() {
+            let text = "backups of the keys are scheduled, but none has succeeded: start their job now, and read its output";
+            problems.push(Problem::new("no_backup", text).warning());
+        }
         problems.extend(sentinels::problem(control).map(|text| Problem::new("sentinels", text)));
         problems.extend(self.observer.read(problems::of_sentinels));
         problems.extend(control.read(|product| problems::of_slots(control, product)));

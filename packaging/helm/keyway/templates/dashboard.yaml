@@ -74,6 +74,9 @@ spec:
               "KEYWAY_DASHBOARD_PRODUCT_AUTH" $auth.serverKey
               "KEYWAY_DASHBOARD_COORDINATOR_AUTH" $auth.coordinatorKey)) | indent 12 }}
             {{- include "keyway.adminVariables" . | indent 12 }}
+            {{- if (.Values.backup | default dict).schedule }}
+            - { name: KEYWAY_DASHBOARD_BACKUP_SCHEDULED, value: "true" }
+            {{- end }}
             - name: KEYWAY_DASHBOARD_USERS
               value: admin:operator:$(ADMIN_PASSWORD),viewer:viewer:$(VIEWER_PASSWORD)
           ports: [{ name: admin, containerPort: 18080 }]

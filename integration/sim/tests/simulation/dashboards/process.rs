@@ -141,6 +141,7 @@ impl Dashboard {
             batches_max: 2,
             promotion_timeout: Duration::from_secs(2),
             min_replicas_to_write: self.min_replicas_to_write.get(),
+            expects_backups: false,
             failover: self.failover,
             sentinels: SentinelSettings {
                 client_timeout: TIMEOUTS.call,
