@@ -41,6 +41,8 @@ impl Parent {
         if std::env::args_os().next().is_none_or(|name| name != CHILD_NAME) {
             return Ok(None);
         }
+        // The kernel names a process after its file, which is `exe` here.
+        let _ = std::fs::write("/proc/self/comm", "keyway-dash");
         let brief =
             serde_json::from_str(&io::stdin().lines().next().context("the proxy has ended")??)?;
         // A suspended process would not notice the end of its parent.
