@@ -87,6 +87,8 @@ etcd:
   image: quay.io/coreos/etcd:v3.5.21
   # A secret with tls.crt, tls.key and ca.crt, for the members and their clients. Empty: the chart creates one.
   secret: ""
+  # A member with an empty volume joins the running ones, and founds no cluster. Set it to replace a member.
+  join: false
   volume: { size: 4Gi, storageClass: "" }
   resources:
     requests: { cpu: 100m, memory: 256Mi }
@@ -98,6 +100,7 @@ etcd:
 valkey:
   enabled: false
   # It must have the C library of Debian 12 or later, because its probe and its hook run `keyway`.
+  # Name a full version, such as 9.1.0, so that a new pod cannot get another one than its group has.
   image: valkey/valkey:9
   # If you change this number, the keys are spread over the new number of groups.
   groups: 2

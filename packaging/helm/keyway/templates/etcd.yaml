@@ -64,7 +64,10 @@ spec:
             - --{{ . }}client-cert-auth
             {{- end }}
             # The name service lags behind the address of a new pod.
-            - --experimental-peer-skip-client-san-verification
+            - --{{ if not (regexMatch `:v?3\.([6-9]|[1-9][0-9])\b` $etcd.image) }}experimental-{{ end }}peer-skip-client-san-verification
+            {{- if $etcd.join }}
+            - --initial-cluster-state=existing
+            {{- end }}
           env: {{- include "keyway.podName" . | nindent 12 }}
           ports: [{ name: client, containerPort: 2379 }, { name: peer, containerPort: 2380 }, { name: metrics, containerPort: 2381 }]
           readinessProbe:
