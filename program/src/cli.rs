@@ -14,6 +14,7 @@ mod product;
 pub(crate) mod redaction;
 mod serve;
 pub(crate) mod settings;
+mod setup;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -39,6 +40,7 @@ pub(crate) use product::{
     ApplyArgs, GroupCommand, MigrationsCommand, ProductCommand, ProxiesCommand, SentinelsCommand,
 };
 pub(crate) use serve::ServeArgs;
+pub(crate) use setup::SetupArgs;
 pub(crate) use tls::TlsArgs;
 
 const STYLES: Styles = Styles::styled()
@@ -117,6 +119,7 @@ pub(crate) fn program() -> clap::Command {
 #[derive(Subcommand)]
 pub(crate) enum Command {
     Serve(Box<ServeArgs>),
+    Setup(Box<SetupArgs>),
     Proxy(Box<ProxyArgs>),
     Dashboard(Box<DashboardArgs>),
     Ha(Box<HaArgs>),

@@ -18,7 +18,7 @@ mod serve;
 mod slots;
 
 use crate::cli::{Cli, Command};
-use crate::process::output::Failure;
+use crate::process::output::{self, Failure};
 
 /// Runs the command.
 pub(crate) fn run(cli: Cli) -> Result<(), Failure> {
@@ -27,6 +27,7 @@ pub(crate) fn run(cli: Cli) -> Result<(), Failure> {
         Some(Command::Proxy(args)) if args.default_config => default_config::run(),
         Some(Command::Proxy(args)) => proxy::run(&args),
         Some(Command::Serve(args)) => serve::run(&args),
+        Some(Command::Setup(args)) => Ok(output::print(crate::setup::run(&args)?.as_bytes())?),
         Some(Command::Dashboard(args)) => dashboard::run(&args),
         Some(Command::Ha(args)) => ha::run(&args),
         Some(Command::Admin(args)) => admin::run(*args),

@@ -12,6 +12,7 @@ mod process;
 mod proxy;
 mod serve;
 mod services;
+mod setup;
 mod start;
 mod state;
 

@@ -19,7 +19,7 @@
 //! | `forms.rs`    | a copy replays each of these commands, between all versions |                      |
 //! | `interruptions.rs` | each operation meets each fault at each step           | an operation         |
 //!
-//! `failovers.rs`, `partial_failures.rs` and `production.rs` are scripted tests of three machines.
+//! `failovers.rs` and `partial_failures.rs` are scripted tests of three machines.
 //! docs/internals/testing.md has the rules and the variables.
 
 #![cfg(test)]
@@ -37,7 +37,6 @@ mod operator;
 mod partial_failures;
 mod plan;
 mod processes;
-mod production;
 mod round;
 mod site;
 

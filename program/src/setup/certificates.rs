@@ -1,0 +1,89 @@
+//! The authority of a site, and the certificates that it signs.
+//!
+//! A renewal keeps each private key, so no process can read a certificate and a key that do not fit.
+
+use anyhow::{Context as _, Result, ensure};
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _,
+};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use time::{Duration, OffsetDateTime};
+
+use super::Host;
+use super::site::{Identity, Site, random};
+
+const LIFETIME: Duration = Duration::days(730);
+const AUTHORITY_LIFETIME: Duration = Duration::days(30 * 365);
+
+/// The clock of a machine may be behind.
+const CLOCK_MARGIN: Duration = Duration::days(1);
+
+/// Signs the missing certificates, or all. Returns the key of the authority if that is new.
+pub(super) fn issue(
+    site: &mut Site,
+    renews: bool,
+    authority_key: impl FnOnce() -> Result<String>,
+) -> Result<Option<String>> {
+    let is_due = |identity: &Identity| renews || identity.certificate.is_empty();
+    if !site.machines.iter().any(|machine| is_due(&machine.identity)) {
+        return Ok(None);
+    }
+    let mut own = parameters(&format!("Keyway {} authority", site.name), &[], AUTHORITY_LIFETIME)?;
+    own.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    own.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    let is_new = site.authority.is_empty();
+    let key = match is_new {
+        true => KeyPair::generate()?,
+        false => KeyPair::from_pem(&authority_key()?).context("read ca.key")?,
+    };
+    if is_new {
+        site.authority = own.self_signed(&key)?.pem();
+    }
+    let (certificate, public) =
+        (CertificateDer::from_pem_slice(site.authority.as_bytes())?, key.der_bytes());
+    ensure!(
+        certificate.windows(public.len()).any(|part| part == public),
+        "ca.key is not the key of this site's authority, so no machine would accept its certificates"
+    );
+    let new_key = is_new.then(|| key.serialize_pem());
+    let issuer = Issuer::new(own, key);
+    if is_due(&site.operator) {
+        sign(&mut site.operator, "operator", &[], &issuer)?;
+    }
+    for machine in site.machines.iter_mut().filter(|machine| is_due(&machine.identity)) {
+        let names = Vec::from_iter([&machine.host].into_iter().chain(&site.balancers));
+        sign(&mut machine.identity, "machine", &names, &issuer)?;
+    }
+    Ok(new_key)
+}
+
+fn parameters(subject: &str, names: &[&Host], lifetime: Duration) -> Result<CertificateParams> {
+    let mut own = CertificateParams::new(Vec::from_iter(names.iter().map(ToString::to_string)))?;
+    own.distinguished_name = DistinguishedName::new();
+    own.distinguished_name.push(DnType::CommonName, subject);
+    own.serial_number = Some((random()? >> 1).to_be_bytes().to_vec().into());
+    let now = OffsetDateTime::now_utc();
+    (own.not_before, own.not_after) = (now - CLOCK_MARGIN, now + lifetime);
+    Ok(own)
+}
+
+fn sign(
+    identity: &mut Identity,
+    role: &str,
+    names: &[&Host],
+    issuer: &Issuer<'_, KeyPair>,
+) -> Result<()> {
+    if identity.key.is_empty() {
+        identity.key = KeyPair::generate()?.serialize_pem();
+    }
+    let mut own = parameters(&format!("Keyway {role}"), names, LIFETIME)?;
+    own.is_ca = IsCa::ExplicitNoCa;
+    own.use_authority_key_identifier_extension = true;
+    own.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    own.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    identity.certificate = own.signed_by(&KeyPair::from_pem(&identity.key)?, issuer)?.pem();
+    Ok(())
+}

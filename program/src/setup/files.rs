@@ -1,0 +1,189 @@
+//! All files of a site, from the templates. Pure.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use anyhow::Result;
+
+use super::Host;
+use super::site::{Machine, Program, Site};
+
+/// The content of each file, by its path in the directory.
+pub(super) type Files = BTreeMap<String, String>;
+
+/// The times of the machines that save the keys.
+const BACKUP_TIMES: [&str; 2] = ["03:00", "05:00"];
+
+/// The folder for the load balancer. No host can have this name.
+pub(super) const BALANCER_FOLDER: &str = "load_balancer";
+
+macro_rules! template {
+    ($name:literal) => {
+        include_str!(concat!("templates/", $name))
+    };
+}
+
+/// The values of the placeholders.
+#[derive(Clone)]
+struct Values(BTreeMap<&'static str, String>);
+
+impl Values {
+    fn with(&self, more: impl IntoIterator<Item = (&'static str, String)>) -> Self {
+        Self(self.0.clone().into_iter().chain(more).collect())
+    }
+
+    /// Replaces each `@NAME@`, but none in a value.
+    fn fill(&self, template: &str) -> String {
+        let (mut text, mut rest) = (String::new(), template);
+        while let Some((before, after)) = rest.split_once('@') {
+            let found = after.split_once('@').and_then(|(name, it)| Some((self.0.get(name)?, it)));
+            let (value, next) = found.map_or(("@", after), |(value, next)| (value, next));
+            text.extend([before, value]);
+            rest = next;
+        }
+        text + rest
+    }
+}
+
+/// As one word of a shell.
+pub(super) fn quoted(text: &str) -> String {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "/._-:".contains(it);
+    match text.chars().all(is_plain) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
+fn list(items: impl IntoIterator<Item = String>) -> String {
+    toml::Value::from(Vec::from_iter(items)).to_string()
+}
+
+/// `root`: the absolute path of the directory.
+pub(super) fn of(site: &Site, root: &str) -> Result<Files> {
+    let members = |form: fn(&str) -> String| site.members().map(move |it| form(&it.bracketed()));
+    let joined = |form| Vec::from_iter(members(form)).join(",");
+    let server = if site.program == Program::Valkey { "valkey" } else { "redis" };
+    let values = Values(BTreeMap::from([
+        ("NAME", site.name.clone()),
+        ("SERVER", server.to_owned()),
+        ("MEMORY", site.memory.to_string()),
+        ("SERVER_PASSWORD", site.server_password.clone()),
+        ("CLIENT_PASSWORD", site.client_password.clone()),
+        ("ADMIN_PASSWORD", site.admin_password.clone()),
+        ("DASHBOARDS", joined(|host| format!("{host}:18080"))),
+        ("ETCD", list(members(|host| format!("{host}:2379")))),
+        ("ETCD_URLS", joined(|host| format!("https://{host}:2379"))),
+        ("ETCD_PEERS", joined(|host| format!("{host}=https://{host}:2380"))),
+        ("ETCD_STATE", if site.has_replaced_member { "existing" } else { "new" }.to_owned()),
+    ]));
+    let with_paths = |quote: fn(&str) -> String| {
+        let paths = [
+            ("CONFIG", "admin.toml"),
+            ("AUTHORITY", "ca.crt"),
+            ("CERTIFICATE", "admin.crt"),
+            ("KEY", "admin.key"),
+        ];
+        values.with(paths.map(|(name, file)| (name, quote(&format!("{root}/{file}")))))
+    };
+    let admin =
+        with_paths(|path| toml::Value::from(path).to_string()).fill(template!("admin.toml"));
+    let mut groups = "# For `keyway admin apply`.\ngroups = [\n".to_owned();
+    site.groups().into_iter().try_for_each(|group| writeln!(groups, "    {},", list(group)))?;
+    let mut files = Files::from([
+        ("ca.crt".to_owned(), site.authority.clone()),
+        ("admin.crt".to_owned(), site.operator.certificate.clone()),
+        ("admin.key".to_owned(), site.operator.key.clone()),
+        ("admin.toml".to_owned(), admin + &logins(site)),
+        ("admin.env".to_owned(), with_paths(quoted).fill(template!("admin.env"))),
+        ("groups.toml".to_owned(), groups + "]\n"),
+        ("client.url".to_owned(), client_url(site)),
+        (format!("{BALANCER_FOLDER}/haproxy.cfg"), balancer(site, &values)?),
+        (format!("{BALANCER_FOLDER}/keyway-ca.crt"), site.authority.clone()),
+    ]);
+    for (place, machine) in site.machines.iter().enumerate() {
+        let backup_time = BACKUP_TIMES.get(place).copied().filter(|_| !site.is_cache);
+        let own = of_machine(site, machine, backup_time, &values).into_iter();
+        files.extend(own.map(|(path, text)| (format!("{}/{path}", machine.host), text)));
+    }
+    Ok(files)
+}
+
+fn logins(site: &Site) -> String {
+    match site.existing.is_empty() {
+        true => String::new(),
+        false => format!("server_logins = {}\n", list(site.existing.clone())),
+    }
+}
+
+fn client_url(site: &Site) -> String {
+    let host = site.balancers.first().map(Host::bracketed).unwrap_or_default();
+    format!("rediss://default:{}@{host}:6379\n", site.client_password)
+}
+
+fn balancer(site: &Site, values: &Values) -> Result<String> {
+    // A name, or one of several addresses, may belong to another machine.
+    let bound = match &site.balancers[..] {
+        [only] => only.listening().bracketed(),
+        _ => "*".to_owned(),
+    };
+    let mut text = values.with([("BALANCER", bound)]).fill(template!("haproxy.cfg"));
+    for (place, host) in site.hosts().enumerate() {
+        writeln!(text, "    server machine{} {}:19000", place + 1, host.bracketed())?;
+    }
+    Ok(text)
+}
+
+fn of_machine(
+    site: &Site,
+    Machine { host, identity }: &Machine,
+    backup_time: Option<&str>,
+    values: &Values,
+) -> Vec<(&'static str, String)> {
+    let has_etcd = site.members().any(|member| member == host);
+    let mut local =
+        Vec::from_iter(site.ports().map(|port| format!("keyway-server@{port}.service")));
+    local.extend(has_etcd.then(|| "keyway-etcd.service".to_owned()));
+    let (local, timer) = (local.join(" "), backup_time.map_or("", |_| " keyway-backup.timer"));
+    let etcd = if has_etcd { " etcd" } else { "" };
+    let values = values.with([
+        ("HOST", host.bracketed()),
+        ("BARE_HOST", host.to_string()),
+        ("LISTEN", host.listening().bracketed()),
+        ("BIND", host.listening().to_string()),
+        ("UNITS", format!("{local} keyway-serve.service{timer}")),
+        ("LOCAL_UNITS", local),
+        ("PROGRAMS", values.fill("keyway @SERVER@-server @SERVER@-cli") + etcd),
+        ("BACKUP_TIME", backup_time.unwrap_or_default().to_owned()),
+    ]);
+    let (own, of_servers) = match site.is_cache {
+        true => ("failover_hold = 0\n", "appendonly no\nmaxmemory-policy allkeys-lru\n"),
+        false => ("backup_scheduled = true\n", "appendonly yes\nmaxmemory-policy noeviction\n"),
+    };
+    let mut settings = values.fill(template!("keyway.toml")) + own + &logins(site);
+    if host.ip().is_none() {
+        settings += "proxy_addr = \"0.0.0.0:19000\"\nadmin_addr = \"0.0.0.0:11080\"\ndashboard_listen = \"0.0.0.0:18080\"\n";
+    }
+    let mut templates = vec![
+        ("install", template!("install")),
+        ("etc/keyway/server.env", template!("server.env")),
+        ("etc/sysctl.d/60-keyway.conf", template!("sysctl.conf")),
+        ("etc/systemd/system/keyway-server@.service", template!("keyway-server@.service")),
+        ("etc/systemd/system/keyway-serve.service.d/setup.conf", template!("keyway-serve.conf")),
+        ("etc/systemd/system/keyway-backup.service.d/setup.conf", template!("keyway-backup.conf")),
+    ];
+    if has_etcd {
+        templates.push(("etc/keyway/etcd.yml", template!("etcd.yml")));
+        templates
+            .push(("etc/systemd/system/keyway-etcd.service", template!("keyway-etcd.service")));
+    }
+    let timer = "etc/systemd/system/keyway-backup.timer.d/setup.conf";
+    templates.extend(backup_time.map(|_| (timer, template!("keyway-backup-timer.conf"))));
+    let others = [
+        ("etc/keyway/keyway.toml", settings),
+        ("etc/keyway/server.conf", values.fill(template!("server.conf")) + of_servers),
+        ("etc/keyway/ca.crt", site.authority.clone()),
+        ("etc/keyway/own.crt", identity.certificate.clone()),
+        ("etc/keyway/own.key", identity.key.clone()),
+    ];
+    templates.into_iter().map(|(path, text)| (path, values.fill(text))).chain(others).collect()
+}

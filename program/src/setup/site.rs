@@ -1,0 +1,228 @@
+//! The machines, options and secrets of a site, and how the arguments change them.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use config::BackendUrl;
+use serde::{Deserialize, Serialize};
+
+use super::Host;
+use crate::cli::SetupArgs;
+
+pub(super) const FORMAT: u32 = 1;
+
+/// The first machines have the members of etcd.
+pub(super) const ETCD_MEMBERS: usize = 3;
+const MACHINES_MAX: usize = 100;
+
+/// The port of the listed primaries. Replicas have the following ones.
+const FIRST_PORT: u16 = 6381;
+const MEMORY_DEFAULT: u64 = 1 << 30;
+const MEMORY_MIN: u64 = 16 << 20;
+
+/// The program of the servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Program {
+    Redis,
+    Valkey,
+}
+
+/// The content of `site.toml`. All other files follow from it, except the key of the authority.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Site {
+    pub(super) format: u32,
+    pub(super) name: String,
+    pub(super) memory: u64,
+    pub(super) replicas: u16,
+    pub(super) is_cache: bool,
+    pub(super) program: Program,
+    pub(super) balancers: Vec<Host>,
+    /// The URLs of servers that have their own passwords.
+    pub(super) existing: Vec<String>,
+    pub(super) server_password: String,
+    pub(super) client_password: String,
+    pub(super) admin_password: String,
+    /// A member of etcd without data joins the others, and founds no cluster.
+    pub(super) has_replaced_member: bool,
+    /// The certificate of the authority.
+    pub(super) authority: String,
+    pub(super) operator: Identity,
+    pub(super) machines: Vec<Machine>,
+    /// Of each file as it was last written, by its path.
+    pub(super) checksums: BTreeMap<String, String>,
+}
+
+/// A private key and its certificate, in PEM format. Empty: not issued yet.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Identity {
+    pub(super) key: String,
+    pub(super) certificate: String,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Machine {
+    pub(super) host: Host,
+    #[serde(flatten)]
+    pub(super) identity: Identity,
+}
+
+/// 128 random bits.
+pub(super) fn random() -> Result<u128> {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).map_err(|error| anyhow!("get random bytes: {error}"))?;
+    Ok(u128::from_be_bytes(bytes))
+}
+
+impl Site {
+    pub(super) fn new(args: &SetupArgs) -> Result<Self> {
+        let password = || random().map(|bits| format!("{bits:032x}"));
+        Ok(Self {
+            format: FORMAT,
+            name: args.name.clone().unwrap_or_else(|| "keyway".to_owned()),
+            memory: MEMORY_DEFAULT,
+            replicas: 1,
+            is_cache: args.cache,
+            program: Program::Redis,
+            balancers: vec!["127.0.0.1".parse().map_err(anyhow::Error::msg)?],
+            existing: Vec::new(),
+            server_password: password()?,
+            client_password: password()?,
+            admin_password: password()?,
+            has_replaced_member: false,
+            authority: String::new(),
+            operator: Identity::default(),
+            machines: Vec::new(),
+            checksums: BTreeMap::new(),
+        })
+    }
+
+    pub(super) fn change(&mut self, args: &SetupArgs) -> Result<()> {
+        self.change_options(args)?;
+        match &args.replace {
+            Some(old) => self.replace(old, &args.hosts)?,
+            None => self.add(&args.hosts)?,
+        }
+        let count = self.machines.len();
+        ensure!(
+            (ETCD_MEMBERS..=MACHINES_MAX).contains(&count),
+            "a site has {ETCD_MEMBERS} to {MACHINES_MAX} machines, so that it survives the loss of one. On one machine, run `keyway serve`"
+        );
+        ensure!(
+            usize::from(self.replicas) < count,
+            "{} replicas need more than {count} machines",
+            self.replicas
+        );
+        Ok(())
+    }
+
+    fn change_options(&mut self, args: &SetupArgs) -> Result<()> {
+        let is_plain = |it: char| it.is_ascii_alphanumeric() || matches!(it, '-' | '_' | '.');
+        ensure!(
+            self.name.starts_with(|it: char| it.is_ascii_alphanumeric())
+                && self.name.chars().all(is_plain)
+                && self.name.len() <= 40,
+            "the name must have up to 40 letters, digits, `-`, `_` and `.`, and begin with a letter or digit"
+        );
+        ensure!(
+            args.name.as_ref().is_none_or(|name| *name == self.name),
+            "the product is named `{}`: another name would be a new product without its keys",
+            self.name
+        );
+        ensure!(
+            self.is_cache || !args.cache,
+            "this site is no cache: its servers would lose their files, and evict keys. Make a new site for a cache"
+        );
+        ensure!(
+            args.replicas.is_none_or(|count| count >= self.replicas),
+            "the groups have {} replicas. To have fewer, edit groups.toml, apply it, and disable the unused servers",
+            self.replicas
+        );
+        self.replicas = args.replicas.unwrap_or(self.replicas);
+        self.memory = args.memory.unwrap_or(self.memory);
+        ensure!(self.memory >= MEMORY_MIN, "--memory needs a unit, and at least 16mb");
+        self.program = args.server.unwrap_or(self.program);
+        if !args.balancer.is_empty() && args.balancer != self.balancers {
+            self.balancers.clone_from(&args.balancer);
+            self.machines.iter_mut().for_each(|machine| machine.identity.certificate.clear());
+        }
+        for text in &args.existing {
+            let url: BackendUrl = text.parse().context("--existing")?;
+            ensure!(
+                url.database == 0 && !url.addr.starts_with('/'),
+                "--existing needs a host and a port, without a database: all databases move"
+            );
+            self.existing.retain(|it| it.parse().is_ok_and(|it: BackendUrl| it.addr != url.addr));
+            self.existing.push(if url.password.is_empty() {
+                without_password(&url)
+            } else {
+                text.clone()
+            });
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, hosts: &[Host]) -> Result<()> {
+        let omitted = self.hosts().find(|host| !hosts.contains(host));
+        if let Some(omitted) = omitted.filter(|_| self.hosts().any(|host| hosts.contains(host))) {
+            bail!(
+                "{omitted} is missing from the list. To add a machine, name only the new one; to replace one, add --replace {omitted}"
+            );
+        }
+        for (place, host) in hosts.iter().enumerate() {
+            ensure!(!hosts.iter().take(place).any(|it| it == host), "{host} is listed twice");
+            if !self.has(host) {
+                self.machines.push(Machine { host: host.clone(), identity: Identity::default() });
+            }
+        }
+        Ok(())
+    }
+
+    fn replace(&mut self, old: &Host, hosts: &[Host]) -> Result<()> {
+        let [new] = hosts else { bail!("--replace needs exactly one HOST, the new machine") };
+        let place = self.hosts().position(|host| host == old);
+        ensure!(
+            new == old || !self.has(new),
+            "the site has {new} already. To see its steps again, read steps.txt"
+        );
+        let machine = place.and_then(|place| self.machines.get_mut(place));
+        *machine.with_context(|| format!("the site has no machine {old}"))? =
+            Machine { host: new.clone(), identity: Identity::default() };
+        self.has_replaced_member |= place < Some(ETCD_MEMBERS);
+        Ok(())
+    }
+
+    pub(super) fn hosts(&self) -> impl Iterator<Item = &Host> + Clone {
+        self.machines.iter().map(|machine| &machine.host)
+    }
+
+    pub(super) fn has(&self, host: &Host) -> bool {
+        self.hosts().any(|known| known == host)
+    }
+
+    /// The machines with etcd.
+    pub(super) fn members(&self) -> impl Iterator<Item = &Host> {
+        self.hosts().take(ETCD_MEMBERS)
+    }
+
+    /// Those of the servers of each machine.
+    pub(super) fn ports(&self) -> impl Iterator<Item = u16> + use<> {
+        FIRST_PORT..=FIRST_PORT.saturating_add(self.replicas)
+    }
+
+    /// A ring: each machine has a primary, and replicas of the machines before it. So a new machine changes few groups.
+    pub(super) fn groups(&self) -> Vec<Vec<String>> {
+        let group = |first| {
+            let servers = self.hosts().cycle().skip(first).zip(self.ports());
+            servers.map(|(host, port)| format!("rediss://{}:{port}", host.bracketed())).collect()
+        };
+        (0..self.machines.len()).map(group).collect()
+    }
+}
+
+/// Otherwise it would get the password of the new servers, and refuse it. Its user `default` accepts any.
+fn without_password(url: &BackendUrl) -> String {
+    let (scheme, place) = url.addr.split_once("://").unwrap_or(("redis", &url.addr));
+    format!("{scheme}://default:unused@{place}")
+}

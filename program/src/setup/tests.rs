@@ -1,0 +1,173 @@
+use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use clap::Parser as _;
+use config::{AnySettings, FailoverMode};
+use tempfile::TempDir;
+
+use crate::cli::{Cli, Command};
+
+struct Scene(TempDir);
+
+impl Scene {
+    fn new(line: &str) -> Self {
+        let scene = Self(TempDir::new().unwrap());
+        scene.run(line).unwrap();
+        scene
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join("it's a site").join(name)
+    }
+
+    fn run(&self, line: &str) -> Result<String, String> {
+        let dir = self.path("");
+        let words =
+            ["keyway", "setup", dir.to_str().unwrap()].into_iter().chain(line.split_whitespace());
+        let cli = Cli::try_parse_from(words).map_err(|error| error.to_string())?;
+        let Some(Command::Setup(args)) = cli.command else { panic!("another command") };
+        super::run(&args).map_err(|error| format!("{error:#}"))
+    }
+
+    fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    fn files(&self) -> BTreeMap<String, String> {
+        fn walk(path: &Path) -> Vec<PathBuf> {
+            assert_eq!(
+                path.metadata().unwrap().permissions().mode() & 0o077,
+                0,
+                "{}",
+                path.display()
+            );
+            match path.read_dir() {
+                Ok(entries) => entries.flat_map(|entry| walk(&entry.unwrap().path())).collect(),
+                Err(_) => vec![path.to_owned()],
+            }
+        }
+        let root = self.path("");
+        let entry = |path: PathBuf| {
+            let name = path.strip_prefix(&root).unwrap().to_str().unwrap().to_owned();
+            (name, std::fs::read_to_string(path).unwrap())
+        };
+        walk(&root).into_iter().map(entry).collect()
+    }
+
+    /// The files that a run changes or adds, besides its records.
+    fn changes(&self, line: &str) -> Vec<String> {
+        let before = self.files();
+        self.run(line).unwrap();
+        let changed =
+            self.files().into_iter().filter(|(name, text)| before.get(name) != Some(text));
+        changed.map(|it| it.0).filter(|it| it != "site.toml" && it != "steps.txt").collect()
+    }
+}
+
+const THREE: &str = "127.0.0.1 [::1] Three.example";
+
+#[test]
+fn the_files_are_private_and_valid_and_no_machine_gets_the_key_of_the_authority() {
+    for options in [
+        "--existing redis://:p%22w@old --replicas 2",
+        "--cache --server valkey --existing old:7000",
+    ] {
+        let scene = Scene::new(&format!("{THREE} {options}"));
+        let (files, key) = (scene.files(), scene.read("ca.key"));
+        for (name, text) in &files {
+            assert_eq!(text.contains(key.lines().nth(2).unwrap()), name == "ca.key", "{name}");
+            let is_placeholder = |it: &str| {
+                it.len() > 2 && it.chars().all(|it| it.is_ascii_uppercase() || it == '_')
+            };
+            assert!(!text.split('@').any(is_placeholder), "{name}");
+            if name.ends_with("/keyway.toml") || name == "admin.toml" {
+                let loaded = AnySettings::load(name, text, &[], |_| Ok(String::new())).unwrap();
+                let AnySettings::Served(served) = loaded else { panic!("{name} is not for serve") };
+                assert_eq!(served.dashboard.failover == FailoverMode::On, name != "admin.toml");
+                assert!(!served.dashboard.server_logins[0].password.is_empty());
+            }
+        }
+        let is_cache = options.contains("cache");
+        assert_eq!(files["::1/install"].contains("keyway-backup.timer"), !is_cache);
+        assert_eq!(files["::1/etc/keyway/server.conf"].contains("allkeys-lru"), is_cache);
+    }
+    assert_ne!(Scene::new(THREE).read("client.url"), Scene::new(THREE).read("client.url"));
+}
+
+#[test]
+fn a_later_run_changes_only_what_it_must() {
+    let scene = Scene::new("a b c --memory 2gb");
+    assert!(scene.changes("").is_empty() && scene.changes("a b c").is_empty());
+    let certificates =
+        ["a/etc/keyway/own.crt", "admin.crt", "b/etc/keyway/own.crt", "c/etc/keyway/own.crt"];
+    assert_eq!(scene.changes("--renew"), certificates);
+    let others = Vec::from_iter(scene.changes("d").into_iter().filter(|it| !it.starts_with("d/")));
+    assert_eq!(others, ["groups.toml", "load_balancer/haproxy.cfg"]);
+    assert!(scene.read("groups.toml").ends_with(
+        "[\"rediss://c:6381\", \"rediss://d:6382\"],\n    [\"rediss://d:6381\", \"rediss://a:6382\"],\n]\n"
+    ));
+    assert!(scene.read("d/etc/keyway/server.conf").contains("maxmemory 2147483648"));
+    assert!(!scene.path("d/etc/keyway/etcd.yml").exists());
+
+    assert!(!scene.run("e --replace d").unwrap().contains("etcdctl"));
+    assert!(scene.read("a/etc/keyway/etcd.yml").contains("state: new"));
+    let (key, steps) = (scene.read("b/etc/keyway/own.key"), scene.run("b --replace b").unwrap());
+    assert!(
+        steps.contains("member add b")
+            && steps.contains("apply")
+            && !steps.contains("proxies remove"),
+        "{steps}"
+    );
+    assert!(scene.read("b/etc/keyway/etcd.yml").contains("state: existing"));
+    assert_ne!(scene.read("b/etc/keyway/own.key"), key);
+}
+
+#[test]
+fn an_edit_stays_until_its_file_has_to_change_and_then_needs_consent() {
+    let (scene, name) = (Scene::new("a b c"), "a/etc/keyway/server.conf");
+    std::fs::write(scene.path(name), "edited").unwrap();
+    std::fs::remove_file(scene.path("ca.crt")).unwrap();
+    assert_eq!(scene.changes(""), ["ca.crt"]);
+    let before = scene.files();
+    assert!(scene.run("--memory 2gb").unwrap_err().contains(name));
+    assert_eq!(scene.files(), before);
+    assert!(scene.run("--memory 2gb --yes").unwrap().contains("systemctl restart"));
+    assert_eq!(scene.read(&format!("{name}.edited")), "edited");
+    assert!(scene.read(name).contains("maxmemory 2147483648"));
+}
+
+#[test]
+fn a_mistake_changes_nothing() {
+    let scene = Scene::new("a b c --replicas 2");
+    std::fs::write(scene.path("ca.key"), Scene::new("a b c").read("ca.key")).unwrap();
+    let before = scene.files();
+    for (line, cause) in [
+        ("--renew", "not the key of this site"),
+        ("a b d", "--replace c"),
+        ("d d", "twice"),
+        ("d:22", "without a user or a port"),
+        ("../d", "host name"),
+        ("10.0.0", "host name"),
+        ("d e --replace a", "exactly one"),
+        ("d --replace e", "no machine e"),
+        ("b --replace a", "has b already"),
+        ("--cache", "no cache"),
+        ("--name other", "named `keyway`"),
+        ("--replicas 1", "2 replicas"),
+        ("--replicas 3", "more than 3 machines"),
+        ("--memory 4", "needs a unit"),
+        ("--existing redis://:secret@old/3", "without a database"),
+    ] {
+        let error = scene.run(line).unwrap_err();
+        assert!(error.contains(cause) && !error.contains("secret"), "{line}: {error}");
+    }
+    assert_eq!(scene.files(), before);
+    for (text, cause) in [("format = 2", "later version"), ("key = 'secret", "damaged")] {
+        std::fs::write(scene.path("site.toml"), text).unwrap();
+        assert!(scene.run("").unwrap_err().contains(cause));
+    }
+    std::fs::remove_file(scene.path("site.toml")).unwrap();
+    assert!(scene.run("a b c").unwrap_err().contains("no site.toml"));
+    assert!(Scene(TempDir::new().unwrap()).run("a b").unwrap_err().contains("3 to 100"));
+}
