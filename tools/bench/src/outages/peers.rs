@@ -96,6 +96,9 @@ impl Peer {
             )?;
         }
         let id = Client::connect(first)?.call(&["CLUSTER", "MYID"])?;
+        // A primary only hands over to a replica that it knew when that connected.
+        let own = Client::connect(second)?.call(&["CLUSTER", "MYID"])?;
+        wait_reply(bench, first, "CLUSTER NODES", &own)?;
         wait_reply(bench, second, &format!("CLUSTER REPLICATE {id}"), "OK")?;
         wait_reply(bench, second, "INFO replication", "link_status:up")?;
         for (_, addr, _) in &nodes {
