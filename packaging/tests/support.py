@@ -87,8 +87,8 @@ class Writer:
         """So many writes in a row that each group has some."""
 
         def attempt():
-            last = self.confirmed[max(count, len(self.confirmed) - 50) :]
-            assert len(last) == 50 and last[-1] - last[0] == 49, self.errors[-1:]
+            last = self.confirmed[max(count, len(self.confirmed) - 100) :]
+            assert len(last) == 100 and last[-1] - last[0] == 99, self.errors[-1:]
             return True
 
         count = len(self.confirmed)

@@ -88,7 +88,7 @@ class Upkeep(Case):
         self.wait_healthy(3)
         self.assertEqual((self.writer.errors, old.dbsize()), ([], 0))
         old.connection_pool.disconnect()
-        for part in (self.renew, self.edit, self.back_up, self.reboot, self.upgrade, self.add, self.replace):
+        for part in (self.renew, self.edit, self.back_up, self.reboot, self.lose_power, self.upgrade, self.add, self.replace):
             part()
 
         move, stop = commands("leave")
@@ -120,6 +120,10 @@ class Upkeep(Case):
         wait_until("the setting applies", lambda: self.connect(ONE, port=19000).info("clients")["maxclients"] == 777)
         self.machines.ssh(ONE, f"{ONE}/install; grep 777 /etc/keyway/keyway.toml; echo 'workers = 1' >>{ONE}/etc/keyway/keyway.toml")
         self.assertIn("were edited", self.machines.ssh(ONE, f"! {ONE}/install 2>&1"))
+        for name in ("keyway.toml", "server.conf"):
+            path = f"{ONE}/etc/keyway/{name}"
+            refusal = self.machines.ssh(ONE, f"echo 'mistyped = 1' >>{path}; ! {ONE}/install --yes 2>&1 && sed -i /mistyped/d {path}")
+            self.assertIn(f"{name} of this folder is invalid", refusal)
         self.machines.ssh(ONE, f"{ONE}/install --yes && grep 777 /etc/keyway/keyway.toml.edited")
         self.wait_healthy(3)
         self.assertEqual([old == new for old, new in zip(before, self.processes(ONE))], [False, True, True, True])
@@ -133,6 +137,11 @@ class Upkeep(Case):
 
     def reboot(self):
         [block] = commands("machines", "Reboot a machine")
+        self.machines.ssh(THREE, "systemctl stop keyway-etcd")
+        wait_until("the member is missed", lambda: "majority of the members" in self.machines.shell("keyway admin status"))
+        self.assertIn("do not stop", self.machines.shell(f"! command {block.splitlines()[0]} 2>&1"))
+        self.machines.ssh(THREE, "systemctl start keyway-etcd")
+        self.wait_healthy(3)
         self.follow(block)
         self.wait_healthy(3)
         # Without `maintenance`, the units hand over.
@@ -142,10 +151,33 @@ class Upkeep(Case):
         self.follow(block.splitlines()[-1] + "\n")
         self.assertEqual(self.wait_healthy(3)["failovers"], [])
 
+    def lose_power(self):
+        """All servers end at once. One primary returns empty, and the servers run for long without a dashboard."""
+        self.writer.wait_for_progress()
+        for unit, action in (("keyway-serve", "stop"), ("'keyway-server@*'", "kill --signal=STOP")):
+            for host in (ONE, TWO, THREE):
+                self.machines.ssh(host, f"systemctl {action} {unit}")
+        self.machines.ssh(ONE, "rm -r /var/lib/keyway-server/6381/*")
+        for host in (ONE, TWO, THREE):
+            self.machines.ssh(host, "systemctl kill --signal=KILL 'keyway-server@*'")
+        password = re.search(r'server_password = "(\w+)"', (self.dir / "site/admin.toml").read_text())[1]
+        files = {"ssl_ca_certs": "ca.crt", "ssl_certfile": "admin.crt", "ssl_keyfile": "admin.key"}
+        replica = client(TWO, port=6382, password=password, ssl=True, **{key: self.dir / "site" / it for key, it in files.items()})
+        wait_until("it has had the time to copy its primary", lambda: replica.info()["uptime_in_seconds"] > 8)
+        self.assertGreater(replica.dbsize(), 0)
+        replica.connection_pool.disconnect()
+        for host in (ONE, TWO, THREE):
+            self.machines.ssh(host, "systemctl start keyway-serve")
+        # The age of a restarted replica is unknown, so the operator decides.
+        remedy = f"keyway admin promote rediss://{TWO}:6382"
+        wait_until("the problem has its remedy", lambda: remedy in self.machines.shell("keyway admin status"))
+        self.follow(f"{remedy} --force\n")
+        self.follow(commands("machines", "Reboot a machine")[0].splitlines()[-1] + "\n")
+
     def upgrade(self):
-        errors = len(self.writer.errors)
+        failovers, errors = self.wait_healthy(3)["failovers"], len(self.writer.errors)
         self.follow(*commands("restart-server", "Upgrade the servers"))
-        self.assertEqual((self.wait_healthy(3)["failovers"], self.writer.errors[errors:]), ([], []))
+        self.assertEqual((self.wait_healthy(3)["failovers"], self.writer.errors[errors:]), (failovers, []))
 
     def add(self):
         self.machines.boot(FOUR)
@@ -154,7 +186,8 @@ class Upkeep(Case):
 
     def replace(self):
         self.machines.boot(FIVE)
+        before = len(self.wait_healthy(4)["failovers"])
         self.cut_power[THREE]()
         self.writer.wait_for_progress()
         self.follow(*commands("machines", "Replace a machine"))
-        self.assertEqual(len(self.wait_healthy(4)["failovers"]), 1)
+        self.assertEqual(len(self.wait_healthy(4)["failovers"]), before + 1)

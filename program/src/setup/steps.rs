@@ -78,7 +78,7 @@ impl Run<'_> {
         proxy.retain(|_| !new.contains(old));
         vec![
             (
-                "Switch the old machine off for good. If `status` still lists its proxy, remove that",
+                "This is for a site that has run; otherwise delete its directory, and begin again.\n# Switch the old machine off for good. If `status` still lists its proxy, remove that",
                 proxy,
             ),
             ("When the old machine is off for good, replace its member of etcd", etcd),
@@ -97,7 +97,7 @@ impl Run<'_> {
         };
         let names = Vec::from_iter(hosts.iter().map(ToString::to_string)).join(" ");
         let line = format!(
-            "for host in {names}; do scp -rp {}/$host {copy}: && ssh -t $host sudo $host/install; done",
+            "for host in {names}; do scp -rp {}/$host {copy}: && ssh -t $host sudo $host/install || break; done",
             self.dir
         );
         let title =

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use admin_api::moves::SCRIPTS_ADVICE;
 use admin_api::product::{FlawReport, ProductReport, ServerReport};
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use dashboard::{Allowed, Order};
 use routing::BackendAddr;
 use serde::Deserialize;
@@ -78,6 +78,12 @@ pub(super) async fn run(dashboard: &Client<'_>, args: &ApplyArgs, is_json: bool)
     }
     if args.wait {
         wait_for_servers(dashboard, |_, server| wanted.lists(&server.addr)).await?;
+        let report = dashboard.next_product().await?;
+        for primary in report.groups.iter().filter_map(|group| group.servers.first()) {
+            if let Some(error) = primary.error.as_ref().filter(|_| wanted.lists(&primary.addr)) {
+                bail!("the primary {} does not answer: {error}", primary.addr);
+            }
+        }
     }
     Ok(match () {
         () if is_json => {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use admin_api::product::{GroupReport, ProductReport, ServerReport};
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use dashboard::Order;
 use routing::machine_of;
 
@@ -44,16 +44,27 @@ pub(super) async fn maintain(dashboard: &Client<'_>, place: &Place) -> Result<St
         }
         return one(addr.as_str()).await;
     }
-    // A machine that shuts down stops all servers, so one refusal must not keep the other primaries there.
-    let (mut lines, mut refused) = (Vec::new(), 0);
-    for addr in servers {
-        let result = one(addr).await;
-        refused += usize::from(result.is_err());
-        lines.push(result.unwrap_or_else(|error| format!("{error:#}")));
+    // The machine may have a member of the coordinator, too.
+    let is_elsewhere = |text: &str| !text.split(' ').any(|word| is_on(word, host));
+    let mut silent = report.details.iter().filter(|it| it.kind == "silent_member");
+    if let Some(problem) = silent.find(|it| is_elsewhere(&it.text)) {
+        bail!("do not stop {host}: {}. To go on anyway, name its servers one by one", problem.text);
     }
-    let lines = lines.join("\n");
-    ensure!(refused == 0, "do not stop {host}: {refused} of its servers are not ready\n{lines}");
-    Ok(format!("{lines}\nall servers of {host} can be stopped now"))
+    // A machine that shuts down stops all servers, so one refusal must not keep the other primaries there.
+    let (mut lines, mut refusals) = (Vec::new(), Vec::new());
+    for addr in servers {
+        match one(addr).await {
+            Ok(line) => lines.push(line),
+            Err(error) => refusals.push(format!("{error:#}")),
+        }
+    }
+    ensure!(
+        refusals.is_empty(),
+        "do not stop {host}: {}. {} of its servers are in maintenance until they restart",
+        refusals.join("; "),
+        lines.len()
+    );
+    Ok(format!("{}\nall servers of {host} can be stopped now", lines.join("\n")))
 }
 
 pub(super) async fn drill(dashboard: &Client<'_>, subject: &GroupOrHost) -> Result<String> {
