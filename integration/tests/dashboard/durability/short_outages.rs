@@ -262,6 +262,7 @@ fn a_hot_restart_waits_for_held_requests() {
         new.join().unwrap()
     });
     assert_eq!(replies(&mut client, 1), ":2 ");
+    assert!(scene.proxy.wait_exit(DEADLINE).success());
 }
 
 #[test]

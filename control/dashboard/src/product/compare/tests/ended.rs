@@ -5,7 +5,7 @@ use super::*;
 /// The primary has reported this last, and refuses most observers now.
 fn refusing(offset: u64, fields: &str) -> World {
     let mut world = World::new();
-    world.set(P, primary("p1", "a", offset, fields)).look();
+    world.set(P, primary("p1", "a", offset, &format!("save: {fields}"))).look();
     world.mandate.is_refusing = true;
     world
 }
@@ -20,6 +20,7 @@ fn it_is_replaced_only_if_its_restart_would_save_nothing() {
         (500, "", true),
         (500, "aof_enabled:1 aof_current_size:9000", false),
         (500, "redis_version:6.2.14", false),
+        (500, "save:3600", false),
         (501, "", false),
     ] {
         let mut world = refusing(offset, fields);
