@@ -103,6 +103,7 @@ function problemItem(problem) {
   item.dataset.kind = problem.is_warning ? "note" : isOutage(problem) ? "bad" : "warn";
   item.dataset.problem = problem.kind;
   const { kind, text, group, remedy } = problem;
+  if (kind) item.append(Object.assign(element("a", "Explain"), { href: `/page/problems.html#${encodeURIComponent(kind)}`, target: "_blank", title: kind }));
   if (remedy) {
     const label = remedy.label.charAt(0).toUpperCase() + remedy.label.slice(1).replaceAll("`", "");
     item.append(button(label, "remedy", { text, label, order: JSON.stringify(remedy.order) }));

@@ -7,7 +7,7 @@
 //! | `stats.rs`  | its JSON                                                                |
 //! | `report.rs` | the state of the product for the page and `keyway admin`                |
 //! | `orders.rs` | requests of the page and of `keyway admin`                              |
-//! | `page.rs`   | the page                                                                |
+//! | `page.rs`   | the page; `explanations.rs`                                             |
 //! | `history.rs` | the last hour of requests, errors and memory, for the page              |
 //! | `leader.rs` | passes requests on to the leader                                        |
 //! | `grants.rs` | extends the leases of proxies                                           |
@@ -19,6 +19,7 @@
 
 mod access;
 mod codis;
+mod explanations;
 mod grants;
 mod history;
 mod leader;

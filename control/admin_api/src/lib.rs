@@ -10,6 +10,7 @@
 //! | `moves.rs`     | slot migrations                                                 |
 //! | `model.rs`     | the description of a proxy                                      |
 //! | `product.rs`   | the state of a product, from a dashboard                        |
+//! | `problems.rs`  | the kinds of its problems                                       |
 //! | `keys.rs`      | backups and imports of keys                                     |
 //! | `stats.rs`     | the statistics of a proxy                                       |
 //! | `servers.rs`   | the backends of a proxy, and the location of keys               |
@@ -43,6 +44,7 @@ mod model;
 pub mod moves;
 pub mod placement;
 pub mod primaries;
+pub mod problems;
 pub mod product;
 pub mod readiness;
 pub mod servers;

@@ -2,12 +2,13 @@
 
 use crate::order::Order;
 use crate::product::fitness::{Flaw, Severity};
+use admin_api::problems::ProblemKind;
 
 /// Something that is wrong, or a risk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// A stable name for programs, such as `dead_primary`.
-    pub kind: &'static str,
+    /// What it is about.
+    pub kind: ProblemKind,
     /// What is wrong, and its effect. Without a command.
     pub text: String,
     /// Nothing is wrong yet.
@@ -30,7 +31,7 @@ pub struct Remedy {
 }
 
 impl Problem {
-    pub(crate) fn new(kind: &'static str, text: impl Into<String>) -> Self {
+    pub(crate) fn new(kind: ProblemKind, text: impl Into<String>) -> Self {
         Self { kind, text: text.into(), is_warning: false, group: None, remedy: None }
     }
 

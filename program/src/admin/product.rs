@@ -1,11 +1,12 @@
 //! The state of a product as tables.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
+use admin_api::problems::MANUAL_PAGE;
 use admin_api::product::{
-    EventReport, GroupReport, MigrationReport, ProductReport, ProxyReport, SentinelReport,
-    ServerReport,
+    EventReport, GroupReport, MigrationReport, ProblemReport, ProductReport, ProxyReport,
+    SentinelReport, ServerReport,
 };
 use dashboard::product::Share;
 
@@ -99,7 +100,16 @@ fn problems(report: &ProductReport, has_colours: bool) -> String {
     };
     let problems = report.problems.iter().map(|text| line("problem", text, Mark::Bad));
     let warnings = report.warnings.iter().map(|text| line("warning", text, Mark::Odd));
-    problems.chain(warnings).collect()
+    let is_shown = |one: &&ProblemReport| !one.is_warning || !report.warnings.is_empty();
+    let kinds = BTreeSet::from_iter(report.details.iter().filter(is_shown).map(|one| &*one.kind));
+    let manual = (!kinds.is_empty()).then(|| {
+        line(
+            "manual",
+            &format!("{MANUAL_PAGE}, under {}", Vec::from_iter(kinds).join(", ")),
+            Mark::Plain,
+        )
+    });
+    problems.chain(warnings).chain(manual).collect()
 }
 
 fn migrations(report: &ProductReport, has_colours: bool) -> Vec<String> {

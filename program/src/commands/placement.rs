@@ -234,7 +234,7 @@ pub(super) async fn readiness(
     is_json: bool,
 ) -> Result<()> {
     let mut flaws = dashboard.product().await?.details;
-    flaws.retain(|problem| dashboard::product::FLAW_KINDS.contains(&problem.kind.as_str()));
+    flaws.retain(|problem| dashboard::product::FLAW_KINDS.iter().any(|kind| problem.kind == *kind));
     let advice = Owner::Dashboard(dashboard).advice().await?;
     if is_json {
         // Scripts that name a proxy also read the fields of its own report.

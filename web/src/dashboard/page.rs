@@ -4,8 +4,8 @@ use actix_web::web::Data;
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use config::UserRole;
 
-use super::DashboardAdmin;
 use super::access::SignedIn;
+use super::{DashboardAdmin, explanations};
 use crate::shared::page::{File, JAVASCRIPT, answer_with, own_file, wants_html};
 use crate::shared::reply;
 
@@ -72,6 +72,9 @@ fn is_viewer(request: &HttpRequest, admin: &DashboardAdmin) -> bool {
 /// `/page/{file}`.
 pub(super) async fn file(request: HttpRequest) -> HttpResponse {
     let name = request.match_info().get("file").unwrap_or_default();
+    if name == explanations::NAME {
+        return answer_with(&explanations::file());
+    }
     let found = FILES.iter().find(|file| file.name == name).or_else(|| own_file(name));
     found.map_or_else(reply::not_found, answer_with)
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use actix_web::HttpRequest;
 use actix_web::web::{Data, Query};
 use admin_api::SlotSet;
+use admin_api::problems::ProblemKind;
 use admin_api::product::{
     EventReport, FailoverReport, GroupReport, MigrationReport, ProblemReport, ProductReport,
     ProxyReport, RemedyReport, RestartLossReport, SentinelReport, ServerReport,
@@ -40,8 +41,11 @@ pub(super) async fn page(request: HttpRequest, admin: Data<DashboardAdmin>) -> R
             "this is the state of {seconds} s ago: the dashboards have no contact with the coordinator \
              ({error}), so nothing can be changed, and no dead primary is replaced"
         );
-        let outdated =
-            ProblemReport { kind: "no_coordinator".to_owned(), text, ..ProblemReport::default() };
+        let outdated = ProblemReport {
+            kind: ProblemKind::NoCoordinator.name().to_owned(),
+            text,
+            ..ProblemReport::default()
+        };
         // Each remedy needs the coordinator.
         let others = report.details.iter().map(|one| ProblemReport { remedy: None, ..one.clone() });
         let all = std::iter::once(outdated).chain(others).collect();
@@ -158,7 +162,7 @@ pub(super) fn report(
 
 fn problem(problem: &Problem) -> ProblemReport {
     ProblemReport {
-        kind: problem.kind.to_owned(),
+        kind: problem.kind.name().to_owned(),
         text: problem.text.clone(),
         is_warning: problem.is_warning,
         group: problem.group,

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use admin_api::problems::ProblemKind;
 use admin_api::product::{WARNING_PREFIX, WARNING_SECONDS};
 use futures_util::future::join_all;
 
@@ -58,7 +59,7 @@ impl Control {
         guard::check(consent, joined(losses))?;
 
         // Clients only notice these. `status` has the others.
-        all.retain(|flaw| flaw.kind == "different_settings");
+        all.retain(|flaw| flaw.kind == ProblemKind::DifferentSettings);
         self.warn(joined(all)).await;
         Ok(())
     }
@@ -79,8 +80,9 @@ impl Control {
             Some(flaws(Server { addr, state }, role, self.demands(0)))
         };
         let all = join_all(addrs.iter().map(examine)).await.into_iter().flatten().flatten();
-        let is_noticed =
-            |flaw: &Flaw| flaw.severity != Severity::Warning || flaw.kind == "different_settings";
+        let is_noticed = |flaw: &Flaw| {
+            flaw.severity != Severity::Warning || flaw.kind == ProblemKind::DifferentSettings
+        };
         self.warn(joined(all.filter(is_noticed))).await;
     }
 

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use admin_api::SlotForm;
 use admin_api::generation::{Announcement, Generation, GroupMembers, GroupsForm, KeptGroups};
+use admin_api::problems::ProblemKind;
 use admin_api::stats::Stats;
 use coordinator::CoordinatorError;
 use coordinator::codis3::PromotingState;
@@ -318,11 +319,13 @@ impl Control {
 
     /// The problem of an outdated store.
     pub(crate) fn outdated_problem(&self) -> Option<Problem> {
-        Some(Problem::new("outdated_dashboard", self.outdated_text()?).with_remedy(Remedy {
-            label: "Take the state from the proxies".to_owned(),
-            command: "recover".to_owned(),
-            order: Order::Recover { keeps_product: false },
-        }))
+        Some(Problem::new(ProblemKind::OutdatedDashboard, self.outdated_text()?).with_remedy(
+            Remedy {
+                label: "Take the state from the proxies".to_owned(),
+                command: "recover".to_owned(),
+                order: Order::Recover { keeps_product: false },
+            },
+        ))
     }
 
     fn outdated_text(&self) -> Option<String> {

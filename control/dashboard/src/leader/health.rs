@@ -8,6 +8,7 @@ use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
+use admin_api::problems::ProblemKind;
 use config::FailoverMode;
 use coordinator::CoordinatorError;
 use coordinator::codis3::{Dashboard, Paths};
@@ -157,25 +158,25 @@ impl Health {
                 .read(|product| product.proxies().iter().any(|it| host(&it.admin_addr) != own));
         let text = "no replica takes over if a primary is lost together with the dashboard or a proxy, as when their machine \
                     fails: run three dashboards with etcd or ZooKeeper. In the Helm chart, set `highAvailability`";
-        is_at_risk.then(|| Problem::new("no_coordinator", text).warning())
+        is_at_risk.then(|| Problem::new(ProblemKind::NoCoordinator, text).warning())
     }
 
     pub(crate) fn problems(&self, control: &Control) -> Vec<Problem> {
         let fault = self.store_fault.borrow().clone().or_else(|| slowness(self.checking.get()?));
-        let mut all = Vec::from_iter(
-            fault.map(|text| Problem::new("store", format!("the store ({}) {text}", self.place))),
-        );
+        let mut all = Vec::from_iter(fault.map(|text| {
+            Problem::new(ProblemKind::Store, format!("the store ({}) {text}", self.place))
+        }));
         for (member, cause) in self.silent_members.borrow().iter() {
             let text = format!(
                 "{member} does not answer ({cause}): start it again. Failovers need a majority of the members"
             );
-            all.push(Problem::new("silent_member", text).warning());
+            all.push(Problem::new(ProblemKind::SilentMember, text).warning());
         }
         for addr in self.missing.borrow().iter() {
             let text = format!(
                 "the dashboard {addr} has stopped: start it or another one. If it is not needed any more, restart the others"
             );
-            all.push(Problem::new("missing_dashboard", text).warning());
+            all.push(Problem::new(ProblemKind::MissingDashboard, text).warning());
         }
         all.extend(self.certificates.borrow().iter().filter_map(|(addr, presented)| {
             let remedy = "restart that member unless it reads its files again";

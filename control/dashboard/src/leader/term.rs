@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use admin_api::problems::ProblemKind;
 use admin_api::product::SilentPrimaryReport;
 use coordinator::CoordinatorError;
 use slog::{Logger, info, warn};
@@ -184,13 +185,17 @@ impl Leader {
         problems.extend(self.operations.imports.problem());
         if control.settings.expects_backups && self.operations.backups.last_backup.get().is_none() {
             let text = "backups of the keys are scheduled, but none has succeeded: start their job now, and read its output";
-            problems.push(Problem::new("no_backup", text).warning());
+            problems.push(Problem::new(ProblemKind::NoBackup, text).warning());
         }
-        problems.extend(sentinels::problem(control).map(|text| Problem::new("sentinels", text)));
+        problems.extend(
+            sentinels::problem(control).map(|text| Problem::new(ProblemKind::Sentinels, text)),
+        );
         problems.extend(self.observer.read(problems::of_sentinels));
         problems.extend(control.read(|product| problems::of_slots(control, product)));
         let own = control.settings.files.problems().into_iter();
-        problems.extend(own.map(|text| Problem::new("file", format!("the dashboard: {text}"))));
+        problems.extend(
+            own.map(|text| Problem::new(ProblemKind::File, format!("the dashboard: {text}"))),
+        );
         let dashboards = self.health.models(&control.settings.model);
         problems.extend(
             self.observer.read(|last| {

@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use admin_api::problems::ProblemKind;
 use coordinator::codis3::Group;
 use futures_util::future::join_all;
 use routing::durability::DurabilityMode;
@@ -220,19 +221,19 @@ pub(crate) fn problems(control: &Control, all: &BTreeMap<u16, Comparison>) -> Ve
                     false => "a replica joins as soon as all proxies answer or are removed",
                 };
                 let text = format!("group {id} has no in-sync replica, so {effect}, and no replica takes over by itself: {remedy}");
-                return Some(Problem::new("not_in_sync", text).of_group(id));
+                return Some(Problem::new(ProblemKind::NotInSync, text).of_group(id));
             }
             all.get(&id).filter(|it| it.primary == PrimaryState::Undecided)?;
             let addr = replicas.find(|addr| control.servers.last().get(*addr).is_some_and(|it| it.state.is_none()))?;
             let text = format!("group {id} is not served until its in-sync replica {addr} answers, because only it may have all writes: start it, or remove it from the group");
-            Some(Problem::new("silent_member", text).of_group(id))
+            Some(Problem::new(ProblemKind::SilentMember, text).of_group(id))
         };
         let uncounted = |group: &Group| {
             let last = control.servers.last();
             let has_no_count = |addr: &&String| last.get(*addr).and_then(|answer| answer.state.as_ref()).is_some_and(|state| state.refused_commands.is_none());
             let addr = durability.replicas(group).find(has_no_count)?;
             let text = format!("group {}: it is unknown whether the replica {addr} executes all writes, because it does not count refused commands: upgrade it to Redis 6 or later", group.id);
-            Some(Problem::new("unchecked_replica", text).of_group(group.id).warning())
+            Some(Problem::new(ProblemKind::UncheckedReplica, text).of_group(group.id).warning())
         };
         let groups = product.groups().filter(|group| used.contains(&group.id));
         groups.filter_map(|group| problem(group).or_else(|| uncounted(group))).collect()

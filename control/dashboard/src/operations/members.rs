@@ -22,6 +22,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use admin_api::problems::ProblemKind;
 use admin_api::stats::Stats;
 use coordinator::CoordinatorError;
 use coordinator::codis3::Proxy;
@@ -149,13 +150,13 @@ pub(crate) fn problems(members: &Members, last: &Observations) -> Vec<Problem> {
                 let text = format!(
                     "the proxy {addr} refuses the password, so slots cannot change: the dashboards need its product_auth, or its admin_auth as their proxy_auth. If another proxy has taken its address, remove it with force"
                 );
-                return Some(Problem::new("silent_proxy", text));
+                return Some(Problem::new(ProblemKind::SilentProxy, text));
             }
             let text = format!(
                 "the proxy {addr} does not answer ({}); slots cannot change until it does, or its process has ended and it is removed",
                 error.cause()
             );
-            return Some(Problem::new("silent_proxy", text).with_remedy(Remedy {
+            return Some(Problem::new(ProblemKind::SilentProxy, text).with_remedy(Remedy {
                 label: "Remove the proxy".to_owned(),
                 command: format!("proxies remove {addr} --force"),
                 order: Order::RemoveProxy { token: proxy.token.clone(), is_forced: true },
@@ -165,7 +166,7 @@ pub(crate) fn problems(members: &Members, last: &Observations) -> Vec<Problem> {
         let text = format!(
             "the proxy {addr} has no lease ({reason}); no dead primary is replaced while it does not answer"
         );
-        Some(Problem::new("missing_lease", text))
+        Some(Problem::new(ProblemKind::MissingLease, text))
     };
     let mut problems = members.refused.problems();
     control.read(|product| problems.extend(product.proxies().into_iter().filter_map(problem)));
@@ -182,23 +183,27 @@ pub(crate) fn problems(members: &Members, last: &Observations) -> Vec<Problem> {
 /// What a proxy reports about itself.
 fn reported_problems(addr: &str, stats: &Stats) -> Vec<Problem> {
     let quoted = |kind, text: &String| Problem::new(kind, format!("the proxy {addr}: {text}"));
-    let mut problems = Vec::from_iter(stats.problems.iter().map(|text| quoted("file", text)));
+    let mut problems =
+        Vec::from_iter(stats.problems.iter().map(|text| quoted(ProblemKind::File, text)));
     let Some(registration) = &stats.registration else { return problems };
-    problems.extend(registration.disk_problem.iter().map(|text| quoted("proxy_disk", text)));
+    problems
+        .extend(registration.disk_problem.iter().map(|text| quoted(ProblemKind::ProxyDisk, text)));
     if registration.is_out_of_files {
         let text = format!(
             "the proxy {addr} has reached its limit of open files, and can neither connect to servers nor check them: raise the limit"
         );
-        problems.push(Problem::new("proxy_files", text));
+        problems.push(Problem::new(ProblemKind::ProxyFiles, text));
     }
-    problems.extend(registration.placement_problem.iter().map(|text| quoted("placement", text)));
+    problems.extend(
+        registration.placement_problem.iter().map(|text| quoted(ProblemKind::Placement, text)),
+    );
     if registration.is_cut_off {
         let silent = registration.sightings.iter().find(|(_, sighting)| sighting.is_none());
         let server = silent.map_or("all servers", |(server, _)| server);
         let text = format!(
             "the proxy {addr} cannot confirm writes that another proxy can, so it is not ready: check its connection to {server}"
         );
-        problems.push(Problem::new("cut_off_proxy", text));
+        problems.push(Problem::new(ProblemKind::CutOffProxy, text));
     }
     problems
 }

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin_api::problems::ProblemKind;
 use admin_api::product::FlawReport;
 use futures_util::future::join_all;
 
@@ -78,13 +79,13 @@ fn silent(product: &Product, addr: &str, error: &str) -> FlawReport {
     };
     let text =
         format!("{error}, so it is unknown whether it is fit: start it, or check its address");
-    report(addr, Flaw { kind: "unchecked_server", severity, text })
+    report(addr, Flaw { kind: ProblemKind::UncheckedServer, severity, text })
 }
 
 fn report(addr: &str, Flaw { kind, severity, text }: Flaw) -> FlawReport {
     FlawReport {
         addr: addr.to_owned(),
-        kind: kind.to_owned(),
+        kind: kind.name().to_owned(),
         text,
         is_unusable: severity == Severity::Unusable,
         is_loss: severity == Severity::Loss,

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use admin_api::problems::ProblemKind;
 use net::tls::Validity;
 use transfer::megabytes;
 
@@ -17,20 +18,20 @@ const SYNC_DELAY_MIN: Duration = Duration::from_secs(3);
 const EXPIRY_SECONDS: u64 = 14 * 24 * 3600;
 
 /// The kinds of the problems that are flaws.
-pub const FLAW_KINDS: [&str; 13] = [
-    "unknown_sentinel",
-    "expiring_certificate",
-    "failing_disk",
-    "small_server",
-    "different_settings",
-    "missing_module",
-    "missing_index",
-    "mixed_versions",
-    "fast_sync",
-    "too_few_replicas",
-    "replication_port",
-    "fixed_role",
-    "unchecked_server",
+pub const FLAW_KINDS: [ProblemKind; 13] = [
+    ProblemKind::UnknownSentinel,
+    ProblemKind::ExpiringCertificate,
+    ProblemKind::FailingDisk,
+    ProblemKind::SmallServer,
+    ProblemKind::DifferentSettings,
+    ProblemKind::MissingModule,
+    ProblemKind::MissingIndex,
+    ProblemKind::MixedVersions,
+    ProblemKind::FastSync,
+    ProblemKind::TooFewReplicas,
+    ProblemKind::ReplicationPort,
+    ProblemKind::FixedRole,
+    ProblemKind::UncheckedServer,
 ];
 
 /// A server with its address.
@@ -81,15 +82,15 @@ pub(crate) enum Severity {
 /// A reason why a server is not known to be fit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Flaw {
-    pub(crate) kind: &'static str,
+    pub(crate) kind: ProblemKind,
     pub(crate) severity: Severity,
     /// With the way to correct it.
     pub(crate) text: String,
 }
 
 impl Flaw {
-    fn new(kind: &'static str, severity: Severity, text: String) -> Self {
-        debug_assert!(severity == Severity::Unusable || FLAW_KINDS.contains(&kind), "{kind}");
+    fn new(kind: ProblemKind, severity: Severity, text: String) -> Self {
+        debug_assert!(severity == Severity::Unusable || FLAW_KINDS.contains(&kind), "{kind:?}");
         Self { kind, severity, text }
     }
 
@@ -98,10 +99,10 @@ impl Flaw {
         let text = format!(
             "{addr} does not answer, so it is unknown whether it is fit: see `status` when it does"
         );
-        Self::new("unchecked_server", Severity::Unknown, text)
+        Self::new(ProblemKind::UncheckedServer, Severity::Unknown, text)
     }
 
-    fn warning(kind: &'static str, text: String) -> Self {
+    fn warning(kind: ProblemKind, text: String) -> Self {
         Self::new(kind, Severity::Warning, text)
     }
 }
@@ -162,7 +163,7 @@ pub(crate) fn expiring(
     };
     let text = format!("the certificate that {owner} presents {time}: renew it, and {remedy}");
     (left < EXPIRY_SECONDS.min(end.saturating_sub(start) / 4))
-        .then(|| Flaw::warning("expiring_certificate", text))
+        .then(|| Flaw::warning(ProblemKind::ExpiringCertificate, text))
 }
 
 fn unusable(Server { addr, state }: Server<'_>) -> Option<Flaw> {
@@ -175,16 +176,16 @@ fn unusable(Server { addr, state }: Server<'_>) -> Option<Flaw> {
         }
         _ => return None,
     };
-    Some(Flaw::new("unusable_server", Severity::Unusable, text))
+    Some(Flaw::new(ProblemKind::UnusableServer, Severity::Unusable, text))
 }
 
 /// What does not depend on the role.
 fn own_flaws(Server { addr, state }: Server<'_>, demands: Demands) -> Vec<Flaw> {
-    let unknown = |text: String| Flaw::new("unchecked_server", Severity::Unknown, text);
+    let unknown = |text: String| Flaw::new(ProblemKind::UncheckedServer, Severity::Unknown, text);
     let mut flaws = Vec::new();
     match state.profile.sentinels.map(|count| count.saturating_sub(demands.sentinels as u64)) {
         Some(0) => {}
-        Some(count) => flaws.push(Flaw::new("unknown_sentinel", Severity::Contested, format!(
+        Some(count) => flaws.push(Flaw::new(ProblemKind::UnknownSentinel, Severity::Contested, format!(
             "Sentinels that the product does not know watch {addr} ({count}). Their failover would lose writes: send SENTINEL REMOVE to each (docs/switching/sentinels.md)"
         ))),
         None if state.is_loading => {}
@@ -200,10 +201,12 @@ fn own_flaws(Server { addr, state }: Server<'_>, demands: Demands) -> Vec<Flaw> 
     if demands.replicas == 0 {
         return flaws;
     }
-    flaws.extend(state.port_mismatch.clone().map(|text| Flaw::warning("replication_port", text)));
+    flaws.extend(
+        state.port_mismatch.clone().map(|text| Flaw::warning(ProblemKind::ReplicationPort, text)),
+    );
     if let Some(refusal) = &state.role_refusal {
         flaws.push(Flaw::warning(
-            "fixed_role",
+            ProblemKind::FixedRole,
             format!("the dashboard cannot change the role of {addr}: permit REPLICAOF ({refusal})"),
         ));
     }
@@ -218,7 +221,7 @@ fn own_flaws(Server { addr, state }: Server<'_>, demands: Demands) -> Vec<Flaw> 
 fn fast_sync(Server { addr, state }: Server<'_>) -> Option<Flaw> {
     state.sync_delay.filter(|delay| *delay < SYNC_DELAY_MIN)?;
     Some(Flaw::warning(
-        "fast_sync",
+        ProblemKind::FastSync,
         format!(
             "if {addr} restarts without its data, its replicas delete theirs before the dashboard can prevent it: set \
          repl-diskless-sync yes and repl-diskless-sync-delay 5 on all servers of the group"
@@ -266,23 +269,23 @@ fn as_successor(
             Some(theirs) => format!("maxmemory-policy {}", theirs.policy),
             None => format!("maxmemory {wanted}"),
         };
-        flaws.push(Flaw::new("small_server", Severity::Loss, format!(
+        flaws.push(Flaw::new(ProblemKind::SmallServer, Severity::Loss, format!(
             "as the primary, {addr} would {}: it needs {}, and its maxmemory is {}. Send CONFIG SET {command} to it",
             Overflow::of(own).text(), megabytes(needed), megabytes(own.memory.limit)
         )));
     }
     if own.disk != Disk::Harmless && theirs.is_none_or(|theirs| theirs.disk == Disk::Harmless) {
-        flaws.push(Flaw::new("failing_disk", Severity::Loss, format!(
+        flaws.push(Flaw::new(ProblemKind::FailingDisk, Severity::Loss, format!(
             "as the primary, {addr} would refuse writes, because it cannot write to its disk: its log has the reason"
         )));
     }
     if own.disk == Disk::Fatal {
-        flaws.push(Flaw::warning("failing_disk", format!(
+        flaws.push(Flaw::warning(ProblemKind::FailingDisk, format!(
             "{addr} cannot write to its disk, and as a replica it aborts at the next write: repair the disk, or send CONFIG SET replica-ignore-disk-write-errors yes to it"
         )));
     }
     if !demands.limits_writes && state.min_replicas >= demands.replicas.max(1) as u64 {
-        flaws.push(Flaw::warning("too_few_replicas", format!(
+        flaws.push(Flaw::warning(ProblemKind::TooFewReplicas, format!(
             "after a failover, {addr} would refuse writes with NOREPLICAS: add a replica, or lower its min-replicas-to-write"
         )));
     }
@@ -292,7 +295,7 @@ fn as_successor(
 fn no_room_for_slots(Server { addr, state }: Server<'_>, bytes: u64) -> Option<Flaw> {
     let room = state.profile.memory.room().filter(|room| *room < bytes)?;
     Some(Flaw::warning(
-        "small_server",
+        ProblemKind::SmallServer,
         format!(
             "{addr} has room for {}, and would {}: its share of the keys is about {}. Raise its maxmemory",
             megabytes(room),
@@ -319,7 +322,7 @@ fn other_software(
     } else {
         return None;
     };
-    Some(Flaw::warning("mixed_versions", text))
+    Some(Flaw::warning(ProblemKind::MixedVersions, text))
 }
 
 /// The settings of another server that its clients would miss.
@@ -355,7 +358,7 @@ fn other_settings(server: Server<'_>, other: Server<'_>) -> Vec<Flaw> {
     ];
     let flaw = |(difference, remedy)| {
         Flaw::warning(
-            "different_settings",
+            ProblemKind::DifferentSettings,
             format!("{} {difference} {}: {remedy}", server.addr, other.addr),
         )
     };
@@ -372,7 +375,7 @@ fn missing_features(Server { addr, state }: Server<'_>, other: Server<'_>) -> Ve
     // Valkey 9 lists the engine for scripts, which others have without a module.
     let modules = modules.filter(|name| *name != "lua").map(|name| {
         Flaw::warning(
-            "missing_module",
+            ProblemKind::MissingModule,
             format!(
                 "{addr} lacks the module {name} of {}: upgrade it, or restart it with loadmodule",
                 other.addr
@@ -381,7 +384,7 @@ fn missing_features(Server { addr, state }: Server<'_>, other: Server<'_>) -> Ve
     });
     let indexes = other.state.profile.indexes.difference(&state.profile.indexes).map(|name| {
         Flaw::warning(
-            "missing_index",
+            ProblemKind::MissingIndex,
             format!(
                 "{addr} lacks the search index {name:.100} of {}: send its FT.CREATE to it",
                 other.addr

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use admin_api::problems::ProblemKind;
 use admin_api::product::{GroupReport, ProductReport, ServerReport};
 use anyhow::{Result, bail, ensure};
 use dashboard::Order;
@@ -46,7 +47,7 @@ pub(super) async fn maintain(dashboard: &Client<'_>, place: &Place) -> Result<St
     }
     // The machine may have a member of the coordinator, too.
     let is_elsewhere = |text: &str| !text.split(' ').any(|word| is_on(word, host));
-    let mut silent = report.details.iter().filter(|it| it.kind == "silent_member");
+    let mut silent = report.details.iter().filter(|it| it.kind == ProblemKind::SilentMember);
     if let Some(problem) = silent.find(|it| is_elsewhere(&it.text)) {
         bail!("do not stop {host}: {}. To go on anyway, name its servers one by one", problem.text);
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use admin_api::problems::ProblemKind;
 use admin_api::product::{GroupReport, ProblemReport, ProductReport};
 use anyhow::{Result, bail};
 use tokio::time::sleep;
@@ -72,8 +73,9 @@ pub(super) async fn follow<T>(
                     }
                     Step::Running(_) => {}
                 }
-                let is_relevant =
-                    |one: &ProblemReport| !one.is_warning || one.kind == "paused_migrations";
+                let is_relevant = |one: &ProblemReport| {
+                    !one.is_warning || one.kind == ProblemKind::PausedMigrations
+                };
                 let problems = report.details.into_iter().filter(is_relevant);
                 let problems: Vec<String> = problems.map(|one| one.text).collect();
                 problems

@@ -4,6 +4,7 @@
 
 use admin_api::SlotSet;
 use admin_api::moves::{LARGE_KEYS_ADVICE, MoveOptions};
+use admin_api::problems::ProblemKind;
 use admin_api::product::{GroupReport, ProductReport};
 use anyhow::{Context as _, Result, bail};
 use dashboard::Order;
@@ -150,8 +151,9 @@ async fn wait(
             false if arrived < slots.len() => progress::Step::Ended("cancelled"),
             false => {
                 let new = report.details.iter().filter(|problem| !before.details.contains(problem));
-                let left =
-                    new.filter(|problem| matches!(&*problem.kind, "leftovers" | "kept_keys"));
+                let left = new.filter(|problem| {
+                    problem.kind == ProblemKind::Leftovers || problem.kind == ProblemKind::KeptKeys
+                });
                 let count = left.inspect(|problem| warn(&problem.text)).count();
                 progress::Step::Ended(if count > 0 { "incomplete" } else { "done" })
             }

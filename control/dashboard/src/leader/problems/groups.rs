@@ -6,6 +6,7 @@ mod replicas;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use admin_api::problems::ProblemKind;
 use admin_api::product::SilentPrimaryReport;
 use coordinator::codis3::{Group, PromotingState};
 
@@ -59,7 +60,7 @@ impl GroupFacts<'_> {
         let mut others: Vec<Problem> = self.loss().into_iter().map(named).collect();
         if self.group.promoting.state != PromotingState::Nothing {
             let text = format!("group {id} promotes a replica: its requests wait");
-            others.push(Problem::new("promotion", text).of_group(id));
+            others.push(Problem::new(ProblemKind::Promotion, text).of_group(id));
             return (None, others);
         }
         let replicas =
@@ -136,7 +137,7 @@ impl GroupFacts<'_> {
                 advice.unwrap_or_default(),
                 self.effect("are not served")
             );
-            return Some(self.with_successor(Problem::new("dead_primary", text)));
+            return Some(self.with_successor(Problem::new(ProblemKind::DeadPrimary, text)));
         }
         Some(match &self.compared.primary {
             PrimaryState::Unasked => return None,
@@ -152,7 +153,7 @@ impl GroupFacts<'_> {
                     "the primary {addr} is a replica of {followed} and refuses writes{}",
                     self.failure(addr)
                 );
-                Problem::new("wrong_role", text)
+                Problem::new(ProblemKind::WrongRole, text)
                     .with_remedy(self.promotion(other.as_deref().unwrap_or(addr)))
             }
             PrimaryState::Undecided if self.state(addr)?.is_loading => {
@@ -164,7 +165,7 @@ impl GroupFacts<'_> {
                     self.compared.candidate.as_ref().ok().filter(|_| self.has_failed_long(addr));
                 Problem {
                     remedy: best.map(|best| self.promotion(&best.addr)),
-                    ..Problem::new("restarted_primary", text)
+                    ..Problem::new(ProblemKind::RestartedPrimary, text)
                 }
             }
             PrimaryState::Undecided if self.compared.lineage.run_id.is_empty() => return None,
@@ -172,7 +173,7 @@ impl GroupFacts<'_> {
                 let text = format!(
                     "the primary {addr} has restarted: the dashboard waits some seconds for a replica that may have more data"
                 );
-                Problem::new("restarted_primary", text)
+                Problem::new(ProblemKind::RestartedPrimary, text)
             }
             PrimaryState::Lost => self.lost_primary(self.successor()?, &why),
         })
@@ -185,7 +186,7 @@ impl GroupFacts<'_> {
             let text = format!(
                 "all servers have restarted, and {best} has later writes than the primary {addr}{why}"
             );
-            return Problem::new("lost_primary", text).with_remedy(self.promotion(best));
+            return Problem::new(ProblemKind::LostPrimary, text).with_remedy(self.promotion(best));
         }
         if self.state(addr).is_some_and(|state| state.aof_bytes.is_some())
             && self.keys(addr) >= self.keys(best)
@@ -198,7 +199,7 @@ impl GroupFacts<'_> {
             self.keys(addr),
             self.keys(best)
         );
-        let problem = Problem::new("lost_primary", text);
+        let problem = Problem::new(ProblemKind::LostPrimary, text);
         match !self.compared.current.contains(best)
             && is_clearly_more(self.keys(addr), self.keys(best))
         {
@@ -215,7 +216,7 @@ impl GroupFacts<'_> {
              ({} keys) has. If it is the file that it had before, synchronize {best}. Otherwise promote it",
             self.keys(best)
         );
-        Problem::new("lost_primary", text).with_remedy(synchronization(best))
+        Problem::new(ProblemKind::LostPrimary, text).with_remedy(synchronization(best))
     }
 
     /// A primary that does not answer this dashboard, and is not dead.
@@ -226,18 +227,18 @@ impl GroupFacts<'_> {
             Some((silent, all)) if silent * 2 <= all => {
                 let others = all - silent;
                 Problem::new(
-                    "unreachable_primary",
+                    ProblemKind::UnreachablePrimary,
                     format!(
                         "{text}, but {others} of {all} dashboards and proxies do not confirm this"
                     ),
                 )
             }
             Some(_) => self.with_successor(Problem::new(
-                "silent_primary",
+                ProblemKind::SilentPrimary,
                 text + &self.effect("are not served"),
             )),
             None => self.with_successor(Problem::new(
-                "silent_primary",
+                ProblemKind::SilentPrimary,
                 text + &self.effect("may not be served"),
             )),
         }
@@ -326,7 +327,7 @@ impl GroupFacts<'_> {
             .loss
             .as_ref()
             .filter(|loss| self.now < loss.time + LOSS_SECONDS)?;
-        Some(Problem::new("lost_data", loss.to_string()))
+        Some(Problem::new(ProblemKind::LostData, loss.to_string()))
     }
 
     fn expected_restore(&self) -> Option<Problem> {
@@ -335,7 +336,7 @@ impl GroupFacts<'_> {
             self.group.id,
             format!("no replica takes over until {} has restarted from a file", self.addr()),
         );
-        Some(Problem::new("expected_restore", text).warning().with_remedy(Remedy {
+        Some(Problem::new(ProblemKind::ExpectedRestore, text).warning().with_remedy(Remedy {
             label: "Cancel the restore".to_owned(),
             command: format!("group expect-restore {group} --cancel"),
             order: Order::ExpectRestore { group, is_expected: false },
@@ -348,7 +349,7 @@ impl GroupFacts<'_> {
             "{addr} has {keys} keys, but no slots, so clients do not find them: assign the slots of these keys to it"
         );
         (!self.is_used && !self.has_leftovers && keys > 0)
-            .then(|| Problem::new("keys_without_slots", text))
+            .then(|| Problem::new(ProblemKind::KeysWithoutSlots, text))
     }
 
     /// What would go wrong later.
@@ -359,7 +360,7 @@ impl GroupFacts<'_> {
         if self.compared.replicas.is_empty() && self.is_used {
             risks.push(
                 Problem::new(
-                    "no_replica",
+                    ProblemKind::NoReplica,
                     format!("{} has no replica, so nothing can replace it", self.addr()),
                 )
                 .warning(),
@@ -373,7 +374,7 @@ impl GroupFacts<'_> {
                 let text = format!(
                     "{addr} cannot save its role in its configuration file ({error}), so it has the old one after a restart"
                 );
-                risks.push(Problem::new("unsaved_role", text).warning());
+                risks.push(Problem::new(ProblemKind::UnsavedRole, text).warning());
             }
         }
         risks

@@ -1,5 +1,6 @@
 //! The ports of proxies and dashboards that other machines can use without a password. Each process reports its own.
 
+use admin_api::problems::ProblemKind;
 use coordinator::codis3::Dashboard;
 
 use crate::clients::observer::Observations;
@@ -13,8 +14,11 @@ pub(crate) fn warnings(
     last: &Observations,
 ) -> Vec<Problem> {
     let warning = |text: String, is_served: bool| {
-        Problem::new("open_port", if is_served { config::with_plain_names(&text) } else { text })
-            .warning()
+        Problem::new(
+            ProblemKind::OpenPort,
+            if is_served { config::with_plain_names(&text) } else { text },
+        )
+        .warning()
     };
     let mut all = Vec::new();
     for proxy in product.proxies() {

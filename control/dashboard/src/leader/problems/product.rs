@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin_api::problems::ProblemKind;
 use admin_api::product::{EventReport, SilentPrimaryReport};
 use coordinator::codis3::Group;
 
@@ -76,7 +77,7 @@ fn shared_hosts(product: &Product) -> Vec<Problem> {
             "group {}: all its servers are on {host}, so the loss of that machine loses its keys. Give it a replica on another one",
             group.id
         );
-        Some(Problem::new("shared_host", text).warning().of_group(group.id))
+        Some(Problem::new(ProblemKind::SharedHost, text).warning().of_group(group.id))
     };
     product.groups().filter(|_| all.len() > 1).filter_map(warning).collect()
 }
@@ -131,11 +132,11 @@ pub(crate) fn of_slots(control: &Control, product: &Product) -> Option<Problem> 
         let text = format!(
             "{offline} slots are offline: assign them to a group. If another server has their keys, create a group for it first; if they have none, rebalance"
         );
-        return Some(Problem::new("offline_slots", text));
+        return Some(Problem::new(ProblemKind::OfflineSlots, text));
     }
     (offline > 0 && product.groups().next().is_some()).then(|| {
         Problem::new(
-            "offline_slots",
+            ProblemKind::OfflineSlots,
             format!("{offline} slots are offline: assign them to a group"),
         )
         .with_remedy(Remedy {
@@ -159,7 +160,7 @@ pub(crate) fn of_sentinels(last: &Observations) -> Vec<Problem> {
             "the Sentinel {addr} does not answer ({}): start it again, or remove it",
             error.cause()
         );
-        Problem::new("silent_sentinel", text).with_remedy(Remedy {
+        Problem::new(ProblemKind::SilentSentinel, text).with_remedy(Remedy {
             label: "Remove the Sentinel".to_owned(),
             command: format!("sentinels remove {addr} --force"),
             order: Order::RemoveSentinel { addr: addr.clone(), is_forced: true },

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use admin_api::problems::ProblemKind;
 use tokio::time::timeout;
 
 use super::{Failover, obstacle_if_dead};
@@ -19,8 +20,13 @@ const SILENT_SWITCH_TIME: Duration = Duration::from_secs(4);
 const STATE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The problems that concern the failovers of all groups.
-const SHARED_PROBLEMS: [&str; 5] =
-    ["store", "no_coordinator", "silent_member", "missing_dashboard", "proxy_files"];
+const SHARED_PROBLEMS: [ProblemKind; 5] = [
+    ProblemKind::Store,
+    ProblemKind::NoCoordinator,
+    ProblemKind::SilentMember,
+    ProblemKind::MissingDashboard,
+    ProblemKind::ProxyFiles,
+];
 
 impl Failover {
     /// Describes the failover of a group, with its problems.
@@ -65,7 +71,7 @@ impl Failover {
                 ));
                 let obstacle =
                     self.obstacle(group, || obstacle_if_dead(control, group, Some(answers.known)));
-                let has_store = problems.iter().all(|one| one.kind != "store");
+                let has_store = problems.iter().all(|one| one.kind != ProblemKind::Store);
                 lines.push(match compared.obstacle.clone().or(obstacle) {
                     None if !has_store => "- but only when the store takes its writes".to_owned(),
                     None => times(control, &compared),

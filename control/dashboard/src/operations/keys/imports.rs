@@ -21,6 +21,7 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use admin_api::keys::{DuplicateRule, ImportFeed, ImportPhase, ImportReport, KeyLayout};
+use admin_api::problems::ProblemKind;
 use admin_api::stats::Stats;
 use coordinator::codis3::Proxy;
 use net::Credentials;
@@ -236,11 +237,12 @@ impl Imports {
             if report.serves_reads { "clients can only read" } else { "clients cannot use keys" };
         Some(match report.error {
             Some(error) => Problem::new(
-                "stalled_import",
+                ProblemKind::StalledImport,
                 format!("the import is behind, and {effect}: {error}"),
             ),
             None => {
-                Problem::new("import", format!("an import is not finished, so {effect}")).warning()
+                Problem::new(ProblemKind::Import, format!("an import is not finished, so {effect}"))
+                    .warning()
             }
         })
     }

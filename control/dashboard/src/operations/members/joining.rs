@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin_api::generation::Generation;
+use admin_api::problems::ProblemKind;
 use admin_api::stats::Stats;
 use coordinator::codis3::Proxy;
 use tokio::time::Instant;
@@ -51,7 +52,7 @@ impl RefusedProxies {
         let recent = refused.iter().filter(|(_, (_, at))| at.elapsed() < REFUSED_TIME);
         let problem = |(addr, (risk, _)): (&String, &(String, Instant))| {
             Problem::new(
-                "refused_proxy",
+                ProblemKind::RefusedProxy,
                 format!("{risk}; it was not added: check that it belongs to this dashboard"),
             )
             .with_remedy(Remedy {

@@ -5,6 +5,7 @@
 //!
 //! Bounds: a slot is listed once for each group.
 
+use admin_api::problems::ProblemKind;
 use coordinator::codis3::{ActionState, Slot};
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +35,8 @@ impl KeptKeys {
 
     pub(super) fn problem(&self) -> Problem {
         let advice = "Recover what is missing, then delete them as stray keys (docs/operating/stray-keys.md)";
-        Problem::new("kept_keys", format!("{}. {advice}", self.text())).of_group(self.group)
+        Problem::new(ProblemKind::KeptKeys, format!("{}. {advice}", self.text()))
+            .of_group(self.group)
     }
 
     /// The changes that make them leftovers again.

@@ -1,5 +1,6 @@
 //! The problems of migrations and drains, with their remedies. No remedy of a problem deletes the only copy of a key.
 
+use admin_api::problems::ProblemKind;
 use coordinator::codis3::ActionState;
 use transfer::{Obstacle, ObstacleKind};
 
@@ -23,7 +24,7 @@ impl Migrations {
         problems.extend(drains.iter().filter_map(|(group, drain)| drain_problem(*group, drain)));
         problems.extend(self.leftover_errors.borrow().iter().map(|(group, error)| {
             let text = format!("group {group} has keys of slots that it does not serve, and cannot delete them: {}", plain(error));
-            Problem::new("leftovers", text).warning().of_group(*group)
+            Problem::new(ProblemKind::Leftovers, text).warning().of_group(*group)
         }));
         problems.extend(self.kept_keys.borrow().iter().map(KeptKeys::problem));
         let open = self
@@ -33,7 +34,9 @@ impl Migrations {
             let text = format!("migrations are paused: slots {} wait", slots_text(&open));
             let order = Order::PauseMigrations { is_paused: false };
             let resume = remedy("Resume migrations", "migrations resume".to_owned(), order);
-            problems.push(Problem::new("paused_migrations", text).warning().with_remedy(resume));
+            problems.push(
+                Problem::new(ProblemKind::PausedMigrations, text).warning().with_remedy(resume),
+            );
         }
         problems
     }
@@ -49,9 +52,9 @@ impl Migrations {
         };
         let text = format!("slots {} make no progress: {}", slots_text(slots), plain(reason));
         let name = match kind {
-            Some(ObstacleKind::StrayCopies | ObstacleKind::StrayKeys) => "stray_keys",
-            Some(ObstacleKind::Eviction) => "eviction",
-            None => "stalled_migration",
+            Some(ObstacleKind::StrayCopies | ObstacleKind::StrayKeys) => ProblemKind::StrayKeys,
+            Some(ObstacleKind::Eviction) => ProblemKind::Eviction,
+            None => ProblemKind::StalledMigration,
         };
         let remedy_of_problem = if kind == Some(ObstacleKind::StrayCopies) {
             let command = format!("migrations delete-stray {}", slot_set(slots));
@@ -71,8 +74,12 @@ impl Migrations {
             );
             let command = "migrations resume --allow-eviction".to_owned();
             let allow = remedy("Allow eviction", command, Order::AllowEviction);
-            problems
-                .push(Problem::new("cache", text).warning().of_group(target).with_remedy(allow));
+            problems.push(
+                Problem::new(ProblemKind::Cache, text)
+                    .warning()
+                    .of_group(target)
+                    .with_remedy(allow),
+            );
         }
         problems
     }
@@ -105,7 +112,11 @@ fn drain_problem(group: u16, drain: &Drain) -> Option<Problem> {
         _ => "",
     };
     let text = format!("the drain of group {group} cannot end: {}{end}", plain(&error.to_string()));
-    Some(Problem::new("stalled_drain", text).of_group(group).with_remedy(drain_cancellation(group)))
+    Some(
+        Problem::new(ProblemKind::StalledDrain, text)
+            .of_group(group)
+            .with_remedy(drain_cancellation(group)),
+    )
 }
 
 fn drain_cancellation(group: u16) -> Remedy {

@@ -1,6 +1,7 @@
 //! The flaws of servers that differ from a usual one in some fields.
 
 use super::*;
+use admin_api::problems::ProblemKind;
 
 const DAY: u64 = 86_400;
 const USUAL: &str = "redis_version=7.0.15 role=master master_replid=a used_memory=11000000 used_memory_dataset=10000000 \
@@ -15,11 +16,7 @@ fn state(fields: &str) -> ServerState {
     ServerState::of(&fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
 }
 
-fn found(
-    own: &str,
-    other: &str,
-    role: fn(Server<'_>) -> Role<'_>,
-) -> Vec<(&'static str, Severity)> {
+fn found(own: &str, other: &str, role: fn(Server<'_>) -> Role<'_>) -> Vec<(ProblemKind, Severity)> {
     let (own, other) = (state(own), state(other));
     let demands = Demands { replicas: 1, sentinels: 1, limits_writes: false, now: 100 * DAY };
     let role = role(Server { addr: "a:1", state: &other });
@@ -32,14 +29,16 @@ fn a_successor_is_only_refused_for_what_its_primary_would_not_do() {
     let loss = |kind| vec![(kind, Severity::Loss)];
     let cache = "maxmemory=9000000 maxmemory_policy=allkeys-lru";
     let full = "maxmemory=11000100 maxmemory_policy=allkeys-lru";
-    let other_policy =
-        vec![("small_server", Severity::Loss), ("different_settings", Severity::Warning)];
+    let other_policy = vec![
+        (ProblemKind::SmallServer, Severity::Loss),
+        (ProblemKind::DifferentSettings, Severity::Warning),
+    ];
     let failed = "rdb_last_bgsave_status=err replica-ignore-disk-write-errors=yes";
     for (own, primary, expected) in [
         ("", "", vec![]),
-        ("maxmemory=8000000", "", loss("small_server")),
+        ("maxmemory=8000000", "", loss(ProblemKind::SmallServer)),
         ("maxmemory=12000000", "", vec![]),
-        ("maxmemory=8000000", "maxmemory=20000000", loss("small_server")),
+        ("maxmemory=8000000", "maxmemory=20000000", loss(ProblemKind::SmallServer)),
         (cache, cache, vec![]),
         (cache, "maxmemory=9000000", other_policy.clone()),
         // A full cache can be just below its limit.
@@ -51,11 +50,11 @@ fn a_successor_is_only_refused_for_what_its_primary_would_not_do() {
         (
             "master_link_status=down used_memory=1000000 used_memory_dataset=0 maxmemory=8000000",
             "",
-            loss("small_server"),
+            loss(ProblemKind::SmallServer),
         ),
-        (failed, "", loss("failing_disk")),
+        (failed, "", loss(ProblemKind::FailingDisk)),
         (failed, failed, vec![]),
-        ("rdb_last_bgsave_status=err", failed, vec![("failing_disk", Severity::Warning)]),
+        ("rdb_last_bgsave_status=err", failed, vec![(ProblemKind::FailingDisk, Severity::Warning)]),
         ("rdb_last_bgsave_status=err save=", "", vec![]),
         (
             "rdb_last_bgsave_status=err redis_version=6.2.0",
@@ -75,18 +74,26 @@ fn a_successor_is_only_refused_for_what_its_primary_would_not_do() {
 fn a_peer_needs_what_clients_would_miss() {
     for (own, other, expected) in [
         ("", "", None),
-        ("", "notify-keyspace-events=xE", Some("different_settings")),
+        ("", "notify-keyspace-events=xE", Some(ProblemKind::DifferentSettings)),
         ("notify-keyspace-events=AKE", "notify-keyspace-events=xE", None),
-        ("notify-keyspace-events=AE", "notify-keyspace-events=AEm", Some("different_settings")),
+        (
+            "notify-keyspace-events=AE",
+            "notify-keyspace-events=AEm",
+            Some(ProblemKind::DifferentSettings),
+        ),
         ("", "notify-keyspace-events=x", None),
-        ("", "maxmemory=90000000 maxmemory_policy=allkeys-lru", Some("different_settings")),
+        (
+            "",
+            "maxmemory=90000000 maxmemory_policy=allkeys-lru",
+            Some(ProblemKind::DifferentSettings),
+        ),
         ("", "maxmemory_policy=allkeys-lru", None),
-        ("databases=1", "", Some("different_settings")),
+        ("databases=1", "", Some(ProblemKind::DifferentSettings)),
         ("", "databases=1", None),
-        ("", "keyway_modules=name=search,ver=1", Some("missing_module")),
+        ("", "keyway_modules=name=search,ver=1", Some(ProblemKind::MissingModule)),
         ("keyway_modules=name=search,ver=1", "", None),
-        ("keyway_indexes=[\"a\"]", "keyway_indexes=[\"a\",\"b\"]", Some("missing_index")),
-        ("maxmemory=12000000", "", Some("small_server")),
+        ("keyway_indexes=[\"a\"]", "keyway_indexes=[\"a\",\"b\"]", Some(ProblemKind::MissingIndex)),
+        ("maxmemory=12000000", "", Some(ProblemKind::SmallServer)),
     ] {
         let expected = Vec::from_iter(expected.map(|kind| (kind, Severity::Warning)));
         assert_eq!(
@@ -101,14 +108,17 @@ fn a_peer_needs_what_clients_would_miss() {
 fn some_flaws_need_no_comparison() {
     let certificate =
         |start: u64, end: u64| format!("keyway_certificate=[{},{}]", start * DAY, end * DAY);
-    let expiring = Some(("expiring_certificate", Severity::Warning));
+    let expiring = Some((ProblemKind::ExpiringCertificate, Severity::Warning));
     for (own, expected) in [
         ("pubsub_channels=1 keyway_sentinels=1", None),
-        ("pubsub_channels=1 keyway_sentinels=2", Some(("unknown_sentinel", Severity::Contested))),
+        (
+            "pubsub_channels=1 keyway_sentinels=2",
+            Some((ProblemKind::UnknownSentinel, Severity::Contested)),
+        ),
         ("pubsub_channels=0 keyway_sentinels=2", None),
-        ("pubsub_channels=1", Some(("unchecked_server", Severity::Unknown))),
-        ("keyway_sync_delay=", Some(("unchecked_server", Severity::Unknown))),
-        ("cluster_enabled=1", Some(("unusable_server", Severity::Unusable))),
+        ("pubsub_channels=1", Some((ProblemKind::UncheckedServer, Severity::Unknown))),
+        ("keyway_sync_delay=", Some((ProblemKind::UncheckedServer, Severity::Unknown))),
+        ("cluster_enabled=1", Some((ProblemKind::UnusableServer, Severity::Unusable))),
         (&certificate(0, 115), None),
         (&certificate(0, 113), expiring),
         (&certificate(0, 99), expiring),

@@ -8,6 +8,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
+use admin_api::problems::ProblemKind;
 use dashboard::stored::{PromotingState, SyncState};
 use dashboard::{Order, ProductOverview};
 
@@ -37,7 +38,7 @@ const REACTION_MS: u64 = 3000;
 const REPAIR_MS: u64 = 20_000;
 
 /// A problem that stays until an operator has read it. It does not mean that a group is wrong.
-const LOST_DATA: &str = "lost_data";
+const LOST_DATA: ProblemKind = ProblemKind::LostData;
 
 /// What the rules need to know about a run.
 #[derive(Default)]
@@ -230,7 +231,8 @@ impl Site {
                 || matches!(order, Order::Synchronize { addr } if interrupted.contains(addr))
         };
         let Some((_, overview)) = operator::leader(self).await else { return };
-        let problems = overview.problems.iter().filter(|problem| problem.kind == "only_copy");
+        let problems =
+            overview.problems.iter().filter(|problem| problem.kind == ProblemKind::OnlyCopy);
         let orders = problems.filter_map(|problem| Some(&problem.remedy.as_ref()?.order));
         for order in orders.filter(is_expected) {
             self.execute_remedy(order).await;

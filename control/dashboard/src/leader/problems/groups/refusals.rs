@@ -2,6 +2,7 @@
 
 use super::{GroupFacts, Problem};
 use crate::clients::servers::{WriteRefusal, high_memory_use};
+use admin_api::problems::ProblemKind;
 
 const PASSWORD_ADVICE: &str = "Its password must be product_auth";
 const MORE_MEMORY: &str = "Raise its maxmemory, delete keys, or add a group and rebalance";
@@ -9,7 +10,10 @@ const MORE_MEMORY: &str = "Raise its maxmemory, delete keys, or add a group and 
 impl GroupFacts<'_> {
     pub(super) fn refusing_primary(&self) -> Option<Problem> {
         let problem = |text: &str| {
-            Problem::new("refusing_primary", format!("the primary {} {text}", self.addr()))
+            Problem::new(
+                ProblemKind::RefusingPrimary,
+                format!("the primary {} {text}", self.addr()),
+            )
         };
         let error = match self.write_refusal.as_ref()? {
             WriteRefusal::Error(error) => error,
@@ -53,7 +57,7 @@ impl GroupFacts<'_> {
         ];
         let (_, advice) = advice.iter().find(|(error, _)| cause.contains(error))?;
         Some(Problem::new(
-            "refusing_primary",
+            ProblemKind::RefusingPrimary,
             format!("the primary {} refuses requests ({cause:.200}). {advice}", self.addr()),
         ))
     }
@@ -65,7 +69,7 @@ impl GroupFacts<'_> {
             "requests of the proxy {proxy} to the primary {} fail ({cause:.200}). The logs of both may have the reason",
             self.addr()
         );
-        Some(Problem::new("refused_requests", text))
+        Some(Problem::new(ProblemKind::RefusedRequests, text))
     }
 
     pub(super) fn unchecked_primary(&self) -> Option<Problem> {
@@ -74,7 +78,7 @@ impl GroupFacts<'_> {
             "it is unknown whether the primary {} accepts writes: permit SETRANGE to the dashboard ({error})",
             self.addr()
         );
-        Some(Problem::new("unchecked_primary", text).warning())
+        Some(Problem::new(ProblemKind::UncheckedPrimary, text).warning())
     }
 
     /// Not for a cache that has keys to evict.
@@ -89,6 +93,6 @@ impl GroupFacts<'_> {
             "the primary {} uses {percent}% of its maxmemory, and refuses writes at 100%. {MORE_MEMORY}",
             self.addr()
         );
-        (!evicts).then(|| Problem::new("nearly_full_primary", text).warning())
+        (!evicts).then(|| Problem::new(ProblemKind::NearlyFullPrimary, text).warning())
     }
 }

@@ -1,5 +1,6 @@
 //! The problems of the servers that should be replicas.
 
+use admin_api::problems::ProblemKind;
 use coordinator::codis3::SyncState;
 
 use super::{GroupFacts, Problem, Remedy, synchronization};
@@ -22,24 +23,24 @@ impl GroupFacts<'_> {
             }
             ReplicaState::Loading => {
                 let text = format!("the replica {addr} loads its data, and cannot take over yet");
-                return Some(Problem::new("loading_replica", text).warning());
+                return Some(Problem::new(ProblemKind::LoadingReplica, text).warning());
             }
             ReplicaState::Astray(_) if is_requested && failure.is_empty() => return None,
             ReplicaState::Silent => (
-                "silent_replica",
+                ProblemKind::SilentReplica,
                 format!(
                     "the replica {addr} does not answer ({}): start it again, or remove it",
                     self.cause(addr)
                 ),
             ),
             ReplicaState::Behind => (
-                "replica_behind",
+                ProblemKind::ReplicaBehind,
                 format!(
                     "the replica {addr} is more than 10 seconds behind, and cannot take over: check its connection to {primary}, or remove it"
                 ),
             ),
             ReplicaState::Disconnected => (
-                "disconnected_replica",
+                ProblemKind::DisconnectedReplica,
                 format!(
                     "the replica {addr} has no connection to {primary}{failure}: its log has the reason, such as a wrong masterauth. Correct that, or remove it"
                 ),
@@ -54,19 +55,19 @@ impl GroupFacts<'_> {
                         format!("the replica {addr} follows {other} instead of {primary}")
                     }
                 };
-                ("wrong_role", text + &failure)
+                (ProblemKind::WrongRole, text + &failure)
             }
             ReplicaState::Incomplete => return self.incomplete(addr),
             ReplicaState::Refusing => return self.refusing(addr),
             ReplicaState::OnlyCopy => return Some(self.only_copy(addr)),
             ReplicaState::TooOld => (
-                "old_replica",
+                ProblemKind::OldReplica,
                 format!(
                     "{addr} cannot load the snapshots of the newer primary {primary}, and keeps its {keys} keys: upgrade it, or remove it"
                 ),
             ),
             ReplicaState::Twin(other) => {
-                ("same_server", format!("{addr} is the same server as {other}"))
+                (ProblemKind::SameServer, format!("{addr} is the same server as {other}"))
             }
         };
         Some(Problem { remedy: self.replica_remedy(addr, verdict), ..Problem::new(kind, text) })
@@ -80,10 +81,11 @@ impl GroupFacts<'_> {
         );
         Some(match self.state(addr)?.evicts_as_replica {
             true => Problem::new(
-                "evicting_replica",
+                ProblemKind::EvictingReplica,
                 text + ": it evicts keys. Set its replica-ignore-maxmemory to yes",
             ),
-            false => Problem::new("incomplete_replica", text).with_remedy(synchronization(addr)),
+            false => Problem::new(ProblemKind::IncompleteReplica, text)
+                .with_remedy(synchronization(addr)),
         })
     }
 
@@ -102,7 +104,10 @@ impl GroupFacts<'_> {
                 synchronization(addr),
             ),
         };
-        Some(Problem::new("refusing_replica", format!("{text}. {advice}")).with_remedy(remedy))
+        Some(
+            Problem::new(ProblemKind::RefusingReplica, format!("{text}. {advice}"))
+                .with_remedy(remedy),
+        )
     }
 
     /// The remedy keeps the side that has the keys.
@@ -117,7 +122,7 @@ None => ("Save what you need, or promote it with force. A synchronization delete
             self.addr(),
             self.keys(self.addr())
         );
-        Problem::new("only_copy", text).with_remedy(remedy)
+        Problem::new(ProblemKind::OnlyCopy, text).with_remedy(remedy)
     }
 
     fn replica_remedy(&self, addr: &str, verdict: &ReplicaState) -> Option<Remedy> {

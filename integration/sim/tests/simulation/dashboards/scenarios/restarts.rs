@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use admin_api::problems::ProblemKind;
 use config::FailoverMode;
 
 use super::{POLL_MS, PRIMARY, REPLICA, SPARE, SYNC_MS, TARGET};
@@ -99,7 +100,9 @@ impl Site {
 
     async fn expect_wrong_role(&self, is_expected: bool, fault: &str) {
         let (_, overview) = operator::leader(self).await.expect("a dashboard leads");
-        if overview.problems.iter().any(|problem| problem.kind == "wrong_role") != is_expected {
+        if overview.problems.iter().any(|problem| problem.kind == ProblemKind::WrongRole)
+            != is_expected
+        {
             self.stage.world.violate("shown", format_args!("{fault}: {:?}", overview.problems));
         }
     }

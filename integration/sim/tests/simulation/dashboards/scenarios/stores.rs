@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use admin_api::problems::ProblemKind;
 use dashboard::Order;
 use routing::SlotAssignment;
 
@@ -43,7 +44,8 @@ impl Site {
                 .world
                 .violate("store", format_args!("{before:?} has become {after:?}"));
         }
-        let problem = overview.problems.iter().find(|problem| problem.kind == "outdated_dashboard");
+        let problem =
+            overview.problems.iter().find(|problem| problem.kind == ProblemKind::OutdatedDashboard);
         let Some(remedy) = problem.and_then(|problem| problem.remedy.clone()) else {
             return self
                 .stage
