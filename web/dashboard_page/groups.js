@@ -9,7 +9,7 @@ import { part, plural, withCode } from "./texts.js";
 import { nearScreen, trendsPlace } from "./trends.js";
 
 /** The fields of a server that change all the time. */
-const FIGURES = new Set(["keys", "memory", "ops", "clients", "lag"]);
+const FIGURES = new Set(["keys", "memory", "memory_growth", "ops", "clients", "lag"]);
 
 export function showGroups({ groups }) {
   const canMigrate = groups.length > 1 && "mayChange" in document.body.dataset;
@@ -29,7 +29,7 @@ export function showGroups({ groups }) {
 function groupCard(group, canMigrate) {
   const { id, servers } = group;
   const items = servers.map((server, place) => serverItem(server, place, group));
-  const content = items.length > 0 ? [fullness(id, servers[0]), element("ul", ...items), trendsPlace(id)] : [part("p", "empty", "No servers")];
+  const content = items.length > 0 ? [fullness(servers[0]), element("ul", ...items), trendsPlace(id)] : [part("p", "empty", "No servers")];
   const made = part("article", "group", groupTitle(group, canMigrate), ...content, groupButtons(group, canMigrate));
   made.dataset.group = id;
   made.ariaLabel = `Group ${id}`;

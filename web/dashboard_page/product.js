@@ -4,7 +4,7 @@ import { slotNumbers } from "./ranges.js";
 
 /**
  * @typedef {{ order: string, [field: string]: unknown }} Order
- * @typedef {{ addr: string, error: ?string, serves_reads: boolean, is_in_maintenance?: boolean }} Server
+ * @typedef {{ addr: string, error: ?string, memory: number, memory_max: number, memory_growth?: ?number, serves_reads: boolean, is_in_maintenance?: boolean }} Server
  * @typedef {{ id: number, slots: string, is_draining?: boolean, servers: Server[] }} Group
  * @typedef {{ label: string, order: Order }} Remedy
  * @typedef {{ kind: string, text: string, is_warning: boolean, group?: ?number, remedy?: ?Remedy }} Problem

@@ -62,9 +62,6 @@ export function nearScreen(selector) {
   return places.filter(({ distance }) => distance <= MARGIN).sort((a, b) => a.distance - b.distance).map(({ place }) => place);
 }
 
-/** @param {number} group */
-export const memoryHistory = (group) => ({ values: history?.groups?.[group]?.memory ?? [], seconds: history?.period_seconds ?? 0 });
-
 const nearPlaces = () => nearScreen(".trends").slice(0, CARDS_MAX);
 
 /**

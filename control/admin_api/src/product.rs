@@ -214,6 +214,9 @@ pub struct ServerReport {
     pub memory: u64,
     /// See `memory`.
     pub memory_max: u64,
+    /// The bytes by which the memory of a primary has grown per second in the last minutes. `None`: unknown.
+    #[serde(default)]
+    pub memory_growth: Option<u64>,
     /// Requests per second.
     pub ops: u64,
     /// Connected clients.

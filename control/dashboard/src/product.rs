@@ -12,6 +12,7 @@
 //! | `silence.rs`    | since when a server has not answered the observers        |
 //! | `server_state.rs`, `recent.rs` | what servers report, now and lately        |
 //! | `fitness.rs`    | whether a server is fit for a role, by its `profile.rs`   |
+//! | `growth.rs`     | how fast the memory of a primary grows                    |
 //! | `lineage.rs`    | what is stored about the data of a group                  |
 //! | `uneven_files.rs` | how far append-only files reach that grow unevenly      |
 //! | `compare.rs`    | what is wrong with a group, and the next steps            |
@@ -45,6 +46,7 @@ pub(crate) mod durability;
 pub(crate) mod fitness;
 mod forms;
 mod groups;
+pub(crate) mod growth;
 mod import;
 mod lineage;
 pub(crate) mod profile;

@@ -246,6 +246,7 @@ fn server(server: &GroupServer, group: &Group, overview: &ProductOverview) -> Se
         keys: key_count(info),
         memory: number("used_memory"),
         memory_max: number("maxmemory"),
+        memory_growth: overview.growth.get(&server.addr).copied(),
         ops: number("instantaneous_ops_per_sec"),
         clients: number("connected_clients"),
         lag: lag(info, group, overview).filter(|_| !overview.wrong_roles.contains(&server.addr)),

@@ -21,6 +21,7 @@ use futures_util::future::join_all;
 use net::Connector;
 use net::client::within;
 use net::liveness::silent_servers;
+use net::migrate::ServerMemory;
 use net::tls::Validity;
 use net::{ClientError, RedisClient};
 use routing::{BackendAddr, RoutingError};
@@ -32,6 +33,7 @@ pub(crate) use self::writes::{WriteRefusal, high_memory_use};
 use crate::clients::proxies::Unanswered;
 use crate::events::now;
 pub use crate::product::ServerInfo;
+use crate::product::growth::Growth;
 use crate::product::profile::CERTIFICATE_FIELD;
 use crate::product::{
     MODULES_FIELD, ROLE_REFUSAL_FIELD, Recents, SCHEME_FIELD, ServerState, Sight, followed,
@@ -119,6 +121,7 @@ struct Contact {
     settings: Option<ServerSettings>,
     write_refusal: Option<WriteRefusal>,
     certificate: certificates::Presented,
+    growth: Growth,
     /// Held while its role changes, or a backup changes its settings.
     changing: Arc<Mutex<()>>,
 }
@@ -209,6 +212,26 @@ impl Servers {
     /// Asks several servers at the same time.
     pub(crate) async fn refresh(&self, addrs: Vec<String>) {
         join_all(addrs.iter().map(|addr| self.info(addr))).await;
+    }
+
+    /// Adds the memory in an answer to the growth of a server. `is_passing`: whatever grows now will not continue.
+    pub(crate) fn note_memory(
+        &self,
+        addr: &str,
+        info: &ServerInfo,
+        is_passing: impl FnOnce() -> bool,
+    ) {
+        let (now, used) =
+            (Instant::now(), ServerMemory::of(|name| info.get(name).map(String::as_str)).used);
+        if self.contact(addr, |contact| contact.growth.is_due(now)) {
+            let note = if is_passing() { Growth::restart } else { Growth::note };
+            self.contact(addr, |contact| note(&mut contact.growth, now, used));
+        }
+    }
+
+    /// The bytes by which the memory of a primary grows in a second.
+    pub(crate) fn growth(&self, addr: &str) -> Option<u64> {
+        self.contacts.borrow().get(addr)?.growth.bytes_per_second()
     }
 
     /// Makes the next answer of a server contain its current settings.

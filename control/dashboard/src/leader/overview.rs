@@ -39,6 +39,8 @@ pub enum LastTerm {
 pub struct ProductOverview {
     /// Groups, slots and proxies.
     pub product: Product,
+    /// The bytes by which the memory of primaries grows in a second, by address, if that is known.
+    pub growth: BTreeMap<String, u64>,
     /// What needs attention, the most important first.
     pub problems: Vec<Problem>,
     /// The setting `failover`.

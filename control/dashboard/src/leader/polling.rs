@@ -15,6 +15,7 @@ use crate::clients::servers::Observed;
 use crate::control::Control;
 use crate::events::now;
 use crate::operations::members::Members;
+use crate::product::Product;
 
 const COMPARE_ROUNDS: u64 = 5;
 
@@ -73,6 +74,13 @@ impl Polling {
         self.asked.borrow_mut().remove(addr);
         let Ok(info) = answer else { return };
         self.observer.note_answer_of_server();
+        // A replica may be synchronizing, and a migration has its own check of the memory.
+        let is_passing = |product: &Product| {
+            let group = product.group_of_server(addr).map(|group| group.id).unwrap_or_default();
+            product.primary(group) != Some(addr)
+                || product.slots().iter().any(|slot| slot.action.target_id == group)
+        };
+        servers.note_memory(addr, &info, || self.control.read(is_passing));
         if self.checked.borrow_mut().insert(addr.to_owned()) {
             servers.check_writes(addr, &info).await;
             servers.check_certificate(addr).await;

@@ -215,6 +215,11 @@ impl Leader {
                 .filter_map(|(id, one)| Some((*id, one.lineage.loss.clone()?)))
                 .collect(),
             product: self.control.read(Product::clone),
+            growth: all
+                .values()
+                .map(|one| &one.lineage.primary)
+                .filter_map(|addr| Some((addr.clone(), self.control.servers.growth(addr)?)))
+                .collect(),
             problems: self.problems(&all, &silent_primaries),
             failover: self.control.settings.failover.mode,
             observations: self.observer.observations(&self.control.servers),

@@ -33,8 +33,8 @@ fn the_page_shows_fullness_and_the_requests_of_all_proxies() {
             (browser.run(&has_text(selector, text)) == true).then_some(()).ok_or(())
         });
     }
-    let script = "return import('/page/capacity.js').then(({ forecast }) => [[1, 2], [1, 2, null, 4, 5, 6, 7], [1, 1, 1, 1, 1, 9, 9, 9, 9, 9]]
-        .map((values) => forecast(60, { values, seconds: 10 })))";
+    let script = "return import('/page/capacity.js').then(({ forecast }) => [null, 1, 0]
+        .map((memory_growth) => forecast({ memory: 400, memory_max: 1000, memory_growth })))";
     assert_eq!(
         browser.run(script),
         json!(["growth unknown", "full in about 10\u{202f}min", "hardly growing"])

@@ -39,6 +39,8 @@ pub(super) struct GroupFacts<'a> {
     pub(super) silent: Option<&'a SilentPrimaryReport>,
     /// Why its primary executes no writes.
     pub(super) write_refusal: Option<WriteRefusal>,
+    /// The bytes by which the memory of its primary grows in a second.
+    pub(super) growth: Option<u64>,
     /// A proxy whose requests to its primary fail, and the cause.
     pub(super) proxy_refusal: Option<(&'a str, &'a str)>,
     /// Why its primary is not replaced.

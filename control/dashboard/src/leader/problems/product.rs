@@ -49,6 +49,7 @@ pub(crate) fn of_groups(
                 has_leftovers: with_leftovers.contains(&group.id),
                 silent: silent.iter().find(|one| one.group == group.id),
                 write_refusal: control.servers.write_refusal(&compared.lineage.primary),
+                growth: control.servers.growth(&compared.lineage.primary),
                 proxy_refusal: proxy_refusal(product, observed, &compared.lineage.primary),
                 demands: control.demands(compared.replicas.len()),
                 hindrance: failover.hindrance(group.id, compared),

@@ -3,8 +3,13 @@
 use super::{GroupFacts, Problem};
 use crate::clients::servers::{WriteRefusal, high_memory_use};
 use admin_api::problems::ProblemKind;
+use net::migrate::ServerMemory;
 
 const PASSWORD_ADVICE: &str = "Its password must be product_auth";
+
+/// A primary that is full within this time has a warning.
+const FILLING_MINUTES: u64 = 6 * 60;
+
 const MORE_MEMORY: &str = "Raise its maxmemory, delete keys, or add a group and rebalance";
 
 impl GroupFacts<'_> {
@@ -84,15 +89,60 @@ impl GroupFacts<'_> {
     /// Not for a cache that has keys to evict.
     pub(super) fn nearly_full_primary(&self) -> Option<Problem> {
         let info = self.last.get(self.addr())?.observed.answer.as_ref().ok()?;
-        let (percent, policy) = (high_memory_use(info)?, info.get("maxmemory_policy")?);
+        let policy = info.get("maxmemory_policy")?;
         let has_deadlines =
             || info.values().any(|it| it.starts_with("keys=") && !it.contains(",expires=0,"));
-        let evicts =
-            policy.starts_with("allkeys") || (policy.starts_with("volatile") && has_deadlines());
-        let text = format!(
-            "the primary {} uses {percent}% of its maxmemory, and refuses writes at 100%. {MORE_MEMORY}",
-            self.addr()
-        );
-        (!evicts).then(|| Problem::new(ProblemKind::NearlyFullPrimary, text).warning())
+        if policy.starts_with("allkeys") || (policy.starts_with("volatile") && has_deadlines()) {
+            return None;
+        }
+        let (kind, text) = match high_memory_use(info) {
+            Some(percent) => (
+                ProblemKind::NearlyFullPrimary,
+                format!("uses {percent}% of its maxmemory, and refuses writes at 100%"),
+            ),
+            None => (
+                ProblemKind::FillingPrimary,
+                filling(self.state(self.addr())?.profile.memory, self.growth?)?,
+            ),
+        };
+        Some(
+            Problem::new(kind, format!("the primary {} {text}. {MORE_MEMORY}", self.addr()))
+                .warning(),
+        )
+    }
+}
+
+/// The text for a memory that is soon full. Its steps are coarse, because a new text is announced.
+fn filling(
+    ServerMemory { used, limit, .. }: ServerMemory,
+    bytes_per_second: u64,
+) -> Option<String> {
+    let time = match limit.checked_sub(used)?.checked_div(bytes_per_second)? / 60 {
+        0..15 => "15 minutes".to_owned(),
+        15..60 => "an hour".to_owned(),
+        minutes @ ..FILLING_MINUTES => format!("{} hours", minutes / 60 + 1),
+        _ => return None,
+    };
+    Some(format!("will be full within {time} if it keeps growing, and then refuses writes"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_memory_that_is_full_within_six_hours_has_a_text() {
+        for (limit, growth, expected) in [
+            (0, 1, None),
+            (1000, 0, None),
+            (900, 1, Some("within 15 minutes")),
+            (3600, 1, Some("within an hour")),
+            (21_600, 1, Some("within 6 hours")),
+            (21_601, 1, None),
+        ] {
+            let text = filling(ServerMemory { used: 1, limit, evicts: false }, growth);
+            assert_eq!(text.is_some(), expected.is_some(), "{limit}");
+            assert!(text.unwrap_or_default().contains(expected.unwrap_or_default()), "{limit}");
+        }
     }
 }
