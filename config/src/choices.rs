@@ -60,8 +60,8 @@ impl Choice for ClientCertificates {
     const ALIASES: &'static [(&'static str, Self)] = &[("on", Self::Required)];
 }
 
-/// How metrics and pages show the names of keys.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// How metrics and pages show the names of keys, the strictest way last.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KeyNames {
     /// As they are.
     Show,

@@ -13,6 +13,7 @@ pub(crate) mod client;
 pub(crate) mod dashboards;
 pub(crate) mod error;
 pub(crate) mod import;
+pub(crate) mod memory;
 pub(crate) mod moves;
 pub(crate) mod placement;
 pub(crate) mod product;

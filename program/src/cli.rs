@@ -34,7 +34,7 @@ pub(crate) use admin::{AdminArgs, AdminCommand, MoveArgs, SlotsCommand};
 pub(crate) use backups::BackupCommand;
 pub(crate) use dashboard::{DashboardArgs, DashboardCommand, ImportArgs};
 pub(crate) use ha::HaArgs;
-pub(crate) use keys::{Duplicates, ImportCommand, KeysCommand};
+pub(crate) use keys::{Duplicates, ImportCommand, KeysCommand, UsageArgs};
 pub(crate) use placement::{ChangeArgs, PlacementCommand};
 pub(crate) use product::{
     ApplyArgs, GroupCommand, MigrationsCommand, ProductCommand, ProxiesCommand, SentinelsCommand,

@@ -11,6 +11,7 @@ import { showEvents } from "./events.js";
 import { showGroups } from "./groups.js";
 import { showImport } from "./import.js";
 import { addLoad, busiestSlots, loadColors, loadOf } from "./load.js";
+import { showMemory, startMemory } from "./memory.js";
 import { showNotices, startNotices, statusOf } from "./notices.js";
 import * as numbers from "./numbers.js";
 import { showPlacement } from "./placement.js";
@@ -107,7 +108,7 @@ function show(product) {
   setState("shown", ...statusOf(product));
   showNotices(product);
   byId("welcome").hidden = product.groups.length > 0;
-  for (const id of ["slots-card", "history-card", "groups-card", "placement-card"]) byId(id).hidden = product.groups.length === 0;
+  for (const id of ["slots-card", "history-card", "groups-card", "memory-card", "placement-card"]) byId(id).hidden = product.groups.length === 0;
   showImport(product.import);
   showSlots(product);
   showMigrations(product);
@@ -118,6 +119,7 @@ function show(product) {
   showEvents(product.events);
   showTrends(product, request);
   showActivity(product, request);
+  showMemory(request);
 }
 
 function showSlots({ groups, offline, migrations, waiting }) {
@@ -226,5 +228,6 @@ function showSentinels(sentinels) {
 }
 
 startNotices(() => product);
+startMemory(request);
 startActions(() => product, (order, isConfirmed) => request(`/api/keyway/orders${isConfirmed ? "?confirm=true" : ""}`, order).finally(update));
 update();

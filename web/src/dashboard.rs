@@ -9,6 +9,7 @@
 //! | `orders.rs` | requests of the page and of `keyway admin`                              |
 //! | `page.rs`   | the page; `explanations.rs`                                             |
 //! | `history.rs` | the last hour of requests, errors and memory, for the page              |
+//! | `memory.rs` | what fills the memory of the servers                                    |
 //! | `leader.rs` | passes requests on to the leader                                        |
 //! | `grants.rs` | extends the leases of proxies                                           |
 //! | `liveness.rs` | which servers answer this dashboard                                   |
@@ -24,6 +25,7 @@ mod grants;
 mod history;
 mod leader;
 mod liveness;
+mod memory;
 mod metrics;
 mod orders;
 mod page;
@@ -43,6 +45,7 @@ use actix_web::{guard, web};
 use actors::audit::AuditLog;
 use admin_api::lease::GRANTS_PATH;
 use admin_api::liveness::LIVENESS_PATH;
+use admin_api::memory::MEMORY_PATH;
 use config::{Secret, User};
 use dashboard::stored::Dashboard;
 use dashboard::{
@@ -101,6 +104,11 @@ pub struct DashboardAdmin {
 }
 
 impl DashboardAdmin {
+    /// Whether its readers may see the names of keys. The proxies only show them to those who have their password.
+    fn shows_keys(&self) -> bool {
+        !self.users.is_empty() || self.proxy_password.is_empty()
+    }
+
     /// The state of the product. Without contact with the coordinator, the last known one, and since when it is outdated.
     async fn last_overview(&self) -> Result<(Box<ProductOverview>, Option<Outdated>), Refusal> {
         let role = self.dashboard.send(QueryOverview).timeout(ACTOR_TIMEOUT).await;
@@ -212,6 +220,7 @@ fn routes(app: &mut web::ServiceConfig) {
         .route("/api/keyway/events", get().to(report::events))
         .route("/api/keyway/history", get().to(history::page))
         .route("/api/keyway/load", get().to(report::load))
+        .route(MEMORY_PATH, get().to(memory::page))
         .route(LIVENESS_PATH, get().to(liveness::page))
         .route("/api/keyway/orders", web::post().to(orders::execute));
     codis::routes(app);

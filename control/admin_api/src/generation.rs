@@ -177,6 +177,8 @@ pub struct RegistrationStats {
     pub access: Option<ClientAccess>,
     /// Whether it expands compressed values. `None` from versions before 0.4.
     pub expands_values: Option<bool>,
+    /// Its setting `key_names`. `None` from versions before 0.4.
+    pub key_names: Option<String>,
     /// With durable writes: what the servers have last answered it.
     #[serde(skip_serializing_if = "Sightings::is_empty")]
     pub sightings: Sightings,

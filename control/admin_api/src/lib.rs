@@ -12,6 +12,7 @@
 //! | `product.rs`   | the state of a product, from a dashboard                        |
 //! | `problems.rs`  | the kinds of its problems                                       |
 //! | `keys.rs`      | backups and imports of keys                                     |
+//! | `memory.rs`    | what fills the memory of the servers                            |
 //! | `stats.rs`     | the statistics of a proxy                                       |
 //! | `servers.rs`   | the backends of a proxy, and the location of keys               |
 //! | `lease.rs`     | the leases of proxies                                           |
@@ -40,6 +41,7 @@ pub mod http;
 pub mod keys;
 pub mod lease;
 pub mod liveness;
+pub mod memory;
 mod model;
 pub mod moves;
 pub mod placement;

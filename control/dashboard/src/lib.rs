@@ -42,10 +42,12 @@ pub use error::DashboardError;
 pub use events::RequestCounts;
 pub use ha::{HaSettings, OldDashboardClient, read_product_name, replace_dead_primaries};
 pub use leader::actor::{
-    DashboardActor, Execute, GrantLease, QueryGrant, QueryLoad, QueryOverview, Reload, Resign,
+    DashboardActor, Execute, GrantLease, QueryGrant, QueryLoad, QueryMemory, QueryOverview, Reload,
+    Resign,
 };
 pub use leader::overview::{DashboardRole, LastTerm, ProductOverview};
 
+pub use operations::keys::usage::Measured;
 pub use operations::migrations::BatchProgress;
 pub use operations::sentinels::agreed_primaries;
 pub use order::source_url::SourceUrl;

@@ -36,6 +36,7 @@ pub(crate) struct Operations {
     pub(crate) migrations: Rc<migrations::Migrations>,
     pub(crate) imports: Rc<keys::imports::Imports>,
     pub(crate) backups: Rc<keys::backups::Backups>,
+    pub(crate) usage: keys::usage::Usage,
     pub(crate) members: Rc<members::Members>,
     pub(crate) rule_turn: Rc<placement::RuleTurn>,
     pub(crate) records: Rc<placement::records::Records>,

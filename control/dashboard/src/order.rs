@@ -194,6 +194,13 @@ pub enum Order {
     },
     /// Deletes all keys, and opens the product.
     CancelImport,
+    /// Begins to measure the memory of all keys, unless that runs. Returns the `started_ms` of its report.
+    MeasureKeys {
+        #[serde(default)]
+        keys_per_second: Option<u64>,
+    },
+    /// Ends that.
+    StopMeasuring,
 }
 
 /// What has happened under a reservation.

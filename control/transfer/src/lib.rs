@@ -27,6 +27,7 @@
 //! | `bulk.rs`            | moves keys with SCAN and MIGRATE; `batch_size.rs`, `rate_limiter.rs` |
 //! | `blocking.rs`        | keys that block both servers for long                                |
 //! | `census.rs`          | counts the keys of each slot on a server                             |
+//! | `usage.rs`           | measures what fills the memory of a server                           |
 //! | `confirm.rs`         | whether the replicas of a target or a source have its changes        |
 //! | `source_user.rs`     | lets the target refuse late keys of a replaced source                |
 //! | `codis.rs`           | moves keys between Codis servers                                     |
@@ -73,6 +74,7 @@ mod source_user;
 mod steps;
 mod stray;
 mod trial;
+mod usage;
 
 pub use backup::{
     Existing, KeyFiles, KeyLoad, KeySave, LoadOptions, LoadPlan, Loaded, MANIFEST_NAME, Manifest,
@@ -109,3 +111,4 @@ pub use request::{Prepared, Remaining, TransferContext, TransferRequest, Transfe
 pub use server::CredentialsOf;
 pub use source_user::SourceUser;
 pub use stray::{StrayAdvice, StrayDeletion, check_stray_keys, is_clean};
+pub use usage::{KeyMeter, Tally};

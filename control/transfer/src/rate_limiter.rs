@@ -58,7 +58,7 @@ impl TransferLimits {
 
 /// See the module.
 #[derive(Debug)]
-struct RateLimiter {
+pub(crate) struct RateLimiter {
     keys_per_second: u64,
     bytes_per_second: u64,
     free_at: Option<Instant>,
@@ -66,15 +66,15 @@ struct RateLimiter {
 
 impl RateLimiter {
     /// A limiter with these limits. 0: no limit.
-    fn new(keys_per_second: u64, bytes_per_second: u64) -> Self {
+    pub(crate) fn new(keys_per_second: u64, bytes_per_second: u64) -> Self {
         Self { keys_per_second, bytes_per_second, free_at: None }
     }
 
-    fn delay(&self, now: Instant) -> Duration {
+    pub(crate) fn delay(&self, now: Instant) -> Duration {
         self.free_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now))
     }
 
-    fn moved(&mut self, keys: u64, bytes: u64, now: Instant) {
+    pub(crate) fn moved(&mut self, keys: u64, bytes: u64, now: Instant) {
         let share = |amount: u64, per_second: u64| match per_second {
             0 => Duration::ZERO,
             #[expect(clippy::cast_precision_loss, reason = "a fraction of a second is enough")]

@@ -39,6 +39,7 @@ pub use presets::{PRESETS, Preset};
 pub use rule::{PlacementRule, RuleError, escaped, unescaped};
 pub use rule_set::{JOINS_FORMAT, RULES_MAX, RuleEdit, RuleReplacement, RuleSet, TEXT_BYTES_MAX};
 pub use script::{DeclaredKeys, KeyText, ScriptReach, ScriptUse};
+pub use shape::prefixes_of;
 pub use suggestion::{RuleNeed, StoredKey, SuggestedRule, Suggestion, suggest};
 pub use usage::{Dismissal, KeyUsage};
 pub use verdict::{Judgement, UsageVerdict};

@@ -21,6 +21,7 @@ mod joining;
 mod leaders;
 mod limits;
 mod lost_servers;
+mod memory;
 mod migration_checks;
 mod migrations;
 mod moving_failovers;

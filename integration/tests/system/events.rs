@@ -32,6 +32,7 @@ pub(crate) const EVENTS: &[(&str, usize, Begin)] = &[
     ("placement", 8, |it| it.add_rules()),
     ("backup-by-forks", 6, |it| it.save_keys(None)),
     ("backup-by-changes", 4, |it| it.save_changes()),
+    ("usage", 3, |it| it.measure_keys()),
     ("hot-restart", 4, |it| it.replace_proxy()),
     ("link:one-way", 14, |it| it.cut_link(false)),
     ("link:both-ways", 20, |it| it.cut_link(true)),
@@ -129,6 +130,7 @@ pub(crate) struct Scene<'a> {
     /// The commands that run in the background.
     placing: Option<Child>,
     applying: Option<Child>,
+    measuring: Option<Child>,
     promoting: Option<Child>,
     /// With its directory, its start, and the replica that makes it record changes.
     saving: Option<(Child, tempfile::TempDir, SystemTime, Option<RawClient>)>,
@@ -158,6 +160,7 @@ impl<'a> Scene<'a> {
             repairs: Vec::new(),
             placing: None,
             applying: None,
+            measuring: None,
             promoting: None,
             other_primary: None,
             harms: Vec::new(),

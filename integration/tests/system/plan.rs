@@ -95,7 +95,7 @@ const IMPOSSIBLE: &[&str] = &[
     "method=migrate servers=mixed|servers=upgrading|persistence=none|persistence=snapshot|memory=evicting",
     "method=migrate move|apply dashboard:wipe|replica:flush",
     "method=migrate move|apply primary:wipe durability=off",
-    "store=own backup",
+    "store=own backup|usage",
     // An import refuses the first three, and its sources are lost with the store.
     "import= events=interrupted|link:|machine:|primary:rejected|apply|move|placement|backup|dashboard:wipe|refusal:|replica:flush|events=4|memory=evicting",
     "durability=on|durability=strict failover=advise|replicas=0|memory=evicting|replica:flush",

@@ -224,7 +224,7 @@ fn bytes_per_second(progress: &Progress) -> String {
 }
 
 /// A size with its unit.
-fn bytes(bytes: u64) -> String {
+pub(super) fn bytes(bytes: u64) -> String {
     match bytes {
         0..1024 => format!("{bytes} B"),
         1024..0x10_0000 => format!("{} KB", bytes >> 10),

@@ -29,7 +29,7 @@ const TASKS: [(&str, &[&str]); 7] = [
         "Replace primaries, with a dashboard",
         &["promote", "maintenance", "drill", "durability", "sentinels"],
     ),
-    ("Save, load and import keys, with a dashboard", &["keys", "import"]),
+    ("Measure, save, load and import keys, with a dashboard", &["keys", "import"]),
     ("Save the state of a dashboard", &["backup", "restore", "recover"]),
 ];
 

@@ -4,9 +4,9 @@ use std::ffi::OsString;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
-use clap::{Subcommand, ValueEnum};
+use clap::{Args, Subcommand, ValueEnum};
 
-/// A command for files with keys.
+/// A command for all keys.
 #[derive(Subcommand)]
 pub(crate) enum KeysCommand {
     /// Save the keys of all groups as of one moment, while clients write
@@ -56,6 +56,24 @@ pub(crate) enum KeysCommand {
         #[arg(value_name = "PATH", required = true)]
         paths: Vec<PathBuf>,
     },
+    Usage(UsageArgs),
+}
+
+/// Show what fills the memory: the largest keys, and the memory by prefix, type and deadline
+///
+/// The leading dashboard reads the size of each key, from replicas where possible. Ctrl-C stops
+/// that, and shows the estimate so far. The exit status is 1 if a group could not be read.
+#[derive(Args)]
+pub(crate) struct UsageArgs {
+    /// Show the keys of this group
+    #[arg(long, value_name = "ID")]
+    pub(crate) group: Option<u16>,
+    /// Read at most so many keys per second from each server
+    #[arg(long, value_name = "N", default_value_t = admin_api::memory::KEYS_PER_SECOND, value_parser = super::values::count::<u64>)]
+    pub(crate) keys_per_second: u64,
+    /// Show the last result, or the estimate of the running measurement, and start none
+    #[arg(long, conflicts_with = "keys_per_second")]
+    pub(crate) last: bool,
 }
 
 /// The rule for keys that several sources have.

@@ -143,7 +143,7 @@ pub(crate) enum ProductCommand {
         #[command(subcommand)]
         command: SentinelsCommand,
     },
-    /// Save all keys in files, or load such files
+    /// Show what fills the memory, save all keys in files, or load such files
     Keys {
         #[command(subcommand)]
         command: super::KeysCommand,

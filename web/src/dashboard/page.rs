@@ -28,7 +28,7 @@ macro_rules! script {
     };
 }
 
-const FILES: [File; 16] = [
+const FILES: [File; 17] = [
     File {
         name: "dashboard.css",
         content_type: "text/css; charset=utf-8",
@@ -42,6 +42,7 @@ const FILES: [File; 16] = [
     script!("events.js"),
     script!("group_dialogs.js"),
     script!("groups.js"),
+    script!("memory.js"),
     script!("notices.js"),
     script!("import.js"),
     script!("placement.js"),

@@ -87,8 +87,7 @@ pub(super) async fn load(request: HttpRequest, admin: Data<DashboardAdmin>) -> R
     }
     let load = admin.dashboard.send(QueryLoad).timeout(LOAD_TIMEOUT).await.ok().flatten();
     let mut load = load.ok_or_else(|| refused(&DashboardError::NoLeader))?;
-    // The proxies only show keys to those who have their password.
-    if admin.users.is_empty() && !admin.proxy_password.is_empty() {
+    if !admin.shows_keys() {
         load.activity.values_mut().for_each(|it| (it.hot_keys, it.slow_requests) = (None, None));
     }
     Ok(reply::compact_json(&load))

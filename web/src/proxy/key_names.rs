@@ -22,16 +22,17 @@ impl KeyAliases {
 
 /// What is shown instead of a key. `None`: the key itself.
 pub(crate) fn replacement(config: &Config, key: &[u8]) -> Option<String> {
-    match config.key_names {
+    let passwords =
+        if config.key_names == KeyNames::Hash { config.admin_passwords() } else { Vec::new() };
+    replaced(config.key_names, passwords.first().map_or("", |password| password.expose()), key)
+}
+
+/// The same for a setting. Without the password, nobody can test a guess against a hash.
+pub(crate) fn replaced(names: KeyNames, password: &str, key: &[u8]) -> Option<String> {
+    match names {
         KeyNames::Show => None,
         KeyNames::Hide => Some(HIDDEN.to_owned()),
         KeyNames::Hash => {
-            // Without the password, nobody can test a guess.
-            let password = config
-                .admin_passwords()
-                .first()
-                .map(|password| password.expose())
-                .unwrap_or_default();
             let digest = Sha256::new().chain_update(password).chain_update(key).finalize();
             Some(
                 digest

@@ -198,6 +198,7 @@ impl Registration {
             durability: Some(shared.in_sync.form().mode),
             access: Some(shared.in_sync.access()),
             expands_values: Some(shared.settings.config.compression != config::Compression::Off),
+            key_names: Some(shared.settings.config.key_names.to_string()),
             sightings: shared.in_sync.probes.sightings(),
             is_cut_off: state.is_cut_off,
             placement: shared.placement.rules(),

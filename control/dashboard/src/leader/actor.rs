@@ -5,6 +5,7 @@
 //! | `Execute`       | HTTP server | the leader executes an order; others refuse it           |
 //! | `QueryOverview` | HTTP server | returns the product and its state, or the leader's address |
 //! | `QueryLoad`     | HTTP server | asks all proxies for the requests of each slot           |
+//! | `QueryMemory`   | HTTP server | returns the last measurement of the keys                 |
 //! | `GrantLease`    | HTTP server | extends the lease of a proxy, in every role              |
 //! | `QueryGrant`    | HTTP server | returns the time since then                              |
 //! | `Reload`        | HTTP server | the leader begins a new term, and reads the product again |
@@ -45,6 +46,7 @@ use crate::error::DashboardError;
 use crate::leader::overview::{DashboardRole, LastTerm};
 use crate::leader::standby::Standby;
 use crate::leader::term::Leader;
+use crate::operations::keys::usage::Measured;
 use crate::order::{Order, OrderResult};
 use crate::product::Refusal;
 use crate::settings::DashboardSettings;
@@ -84,6 +86,11 @@ pub struct QueryOverview;
 #[derive(Message)]
 #[rtype(result = "Option<SlotRequests>")]
 pub struct QueryLoad;
+
+/// Asks for the last measurement of the memory, for one group or for all.
+#[derive(Message)]
+#[rtype(result = "Result<Option<Measured>, DashboardError>")]
+pub struct QueryMemory(pub Option<u16>);
 
 /// Ends the session of this dashboard before the process stops. So another one can lead at once, and none waits for its
 /// answers.
@@ -242,6 +249,17 @@ impl Handler<QueryLoad> for DashboardActor {
             Current::Searching(_) | Current::Following(_) => None,
         };
         Box::pin(async move { Some(leader?.control.slot_requests().await) })
+    }
+}
+
+impl Handler<QueryMemory> for DashboardActor {
+    type Result = Result<Option<Measured>, DashboardError>;
+
+    fn handle(&mut self, QueryMemory(group): QueryMemory, _: &mut Self::Context) -> Self::Result {
+        match &*self.0.current.borrow() {
+            Current::Leading(leader) => Ok(leader.operations.usage.report(group)?),
+            Current::Searching(_) | Current::Following(_) => Err(DashboardError::NoLeader),
+        }
     }
 }
 

@@ -25,6 +25,7 @@ use crate::leader::{isolation, orders, reachability};
 use crate::operations::failover::Failover;
 use crate::operations::keys::backups::Backups;
 use crate::operations::keys::imports::Imports;
+use crate::operations::keys::usage::Usage;
 use crate::operations::members::panels::follow_dashboards;
 use crate::operations::members::{self, Members, expectations};
 use crate::operations::migrations::Migrations;
@@ -38,7 +39,7 @@ use crate::settings::DashboardSettings;
 /// What a leader runs.
 pub(crate) struct Leader {
     pub(crate) control: Rc<Control>,
-    operations: Operations,
+    pub(crate) operations: Operations,
     observer: Rc<Observer>,
     failover: Rc<Failover>,
     roles: Rc<Roles>,
@@ -83,7 +84,6 @@ impl Leader {
         control.maintained.replace(serde_json::from_slice(&maintained).unwrap_or_default());
         control.losses.restore(&failovers);
         control.servers.owed_delays.replace(serde_json::from_slice(&delays).unwrap_or_default());
-
         let control = Rc::new(control);
         histories::load(&control).await?;
         let shared = || Rc::clone(&control);
@@ -98,6 +98,7 @@ impl Leader {
                 migrations: Rc::new(Migrations::restore(shared(), &migrations)),
                 imports: Rc::new(Imports::restore(shared(), &import)),
                 backups: Rc::new(Backups::restore(shared(), &backup)),
+                usage: Usage::new(shared(), Rc::clone(&observer)),
                 members,
                 rule_turn: Rc::default(),
                 records: Rc::default(),

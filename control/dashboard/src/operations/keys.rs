@@ -7,11 +7,14 @@
 //! | `imports.rs`          | the state of an import, and its orders                         |
 //! | `imports/marks.rs`   | whether the keys of the groups belong to it                    |
 //! | `imports/attempt.rs` | runs it                                                        |
+//! | `usage.rs`           | measures what fills the memory                                 |
 
 pub(crate) mod backups;
 pub(crate) mod imports;
+pub(crate) mod usage;
 
 use admin_api::keys::{KeyGroup, KeyLayout};
+use admin_api::memory::KEYS_PER_SECOND;
 use transfer::{ImportTargets, TransferError};
 
 use super::Operations;
@@ -24,7 +27,7 @@ use crate::product::{LATER, Operation, Product, Refusal, slot_set};
 
 /// `None`: the order has another subject.
 pub(crate) async fn execute(
-    Operations { backups, imports, .. }: &Operations,
+    Operations { backups, imports, usage, .. }: &Operations,
     order: &Order,
     consent: Consent,
 ) -> Option<Result<OrderResult>> {
@@ -42,6 +45,14 @@ pub(crate) async fn execute(
         Order::FinishImport { is_forced: false } => imports.finish(),
         Order::FinishImport { is_forced: true } => imports.force().await,
         Order::CancelImport => imports.cancel(consent).await,
+        Order::MeasureKeys { keys_per_second } => {
+            let started_ms = usage.start(keys_per_second.unwrap_or(KEYS_PER_SECOND));
+            started_ms.map(|it| OrderResult::Text(it.to_string())).map_err(Into::into)
+        }
+        Order::StopMeasuring => {
+            usage.stop();
+            Ok(OrderResult::Done)
+        }
         _ => return None,
     })
 }

@@ -108,6 +108,8 @@ fn of_keys(order: &Order) -> String {
         Order::FinishImport { is_forced: false } => "finish the import".to_owned(),
         Order::FinishImport { .. } => "finish the import, forced".to_owned(),
         Order::CancelImport => "cancel the import".to_owned(),
+        Order::MeasureKeys { .. } => "measure the memory of the keys".to_owned(),
+        Order::StopMeasuring => "stop measuring the memory of the keys".to_owned(),
         _ => "reserve the keys".to_owned(),
     }
 }

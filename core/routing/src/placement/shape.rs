@@ -11,6 +11,8 @@ use super::PlacementRule;
 /// The rest of a longer key counts as varying.
 pub(super) const KEY_BYTES_MAX: usize = 128;
 
+const PREFIX_WORDS: usize = 4;
+
 pub(super) fn is_separator(byte: u8) -> bool {
     byte.is_ascii() && !byte.is_ascii_alphanumeric()
 }
@@ -61,6 +63,13 @@ pub(super) fn has_id(beginning: &[u8]) -> bool {
     let is_id = |word: &[u8]| has_digit(word) && !matches!(word, [b'v', b'0'..=b'9']);
     let rest = namespace_of(beginning).map(|it| halves(beginning, it.len()).1);
     rest.is_some_and(|rest| rest.split(|byte| is_separator(*byte)).any(is_id))
+}
+
+/// The beginnings of a key that end before one of its next [`PREFIX_WORDS`] words after `known` bytes, and have no id.
+pub fn prefixes_of(key: &[u8], known: usize) -> impl Iterator<Item = &[u8]> {
+    let known = known.max(root_of(key));
+    let ends = starts(key).filter(move |at| *at > known && *at < key.len());
+    ends.take(PREFIX_WORDS).map(|at| halves(key, at).0).filter(|it| !has_id(it))
 }
 
 /// A set of separators.

@@ -314,6 +314,17 @@ impl Scene<'_> {
         if let Some(child) = self.promoting.take() {
             let _ = self.site.finish_admin("promote", child);
         }
+        if let Some(child) = self.measuring.take() {
+            let result = self.site.finish_admin("keys usage", child);
+            let is_whole =
+                result.as_ref().is_ok_and(|it| it.contains("complete") && !it.contains("estimate"));
+            assert!(is_whole || self.round.has_fault(), "Y-3: {result:?}");
+        }
+    }
+
+    /// Slowly, so that it meets the next event.
+    pub(super) fn measure_keys(&mut self) {
+        self.measuring = self.site.start_admin("keys usage --keys-per-second 2000").ok();
     }
 
     pub(super) fn replace_proxy(&mut self) {

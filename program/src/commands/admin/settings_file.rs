@@ -8,6 +8,7 @@ use config::{AnySettings, Config, DashboardConfig, TlsSettings};
 use dashboard::Logins;
 
 use crate::admin::dashboards::product_at;
+use crate::cli::KeysCommand;
 use crate::cli::{AdminArgs, AdminCommand, ProductCommand, settings};
 use crate::commands::product::keys::access;
 use crate::process::output::Failure;
@@ -59,7 +60,9 @@ pub(super) async fn apply(args: &mut AdminArgs) -> Result<(Option<Config>, Login
     }
     let mut tls = args.tls.settings(tls, is_https);
     let mut servers = Logins::default();
-    if let AdminCommand::Product(ProductCommand::Keys { .. }) = args.command {
+    if let AdminCommand::Product(ProductCommand::Keys { command }) = &args.command
+        && !matches!(command, KeysCommand::Usage(_))
+    {
         let of_servers;
         (servers, of_servers) = access::load(file, args.product_auth.as_deref())?;
         tls = TlsSettings {

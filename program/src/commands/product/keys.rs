@@ -6,6 +6,7 @@ pub(crate) mod access;
 mod directory;
 mod moment;
 mod reservation;
+mod usage;
 
 use std::cell::Cell;
 use std::num::NonZeroUsize;
@@ -44,6 +45,9 @@ pub(crate) async fn run(
     logins: &Logins,
     is_json: bool,
 ) -> Result<String> {
+    if let KeysCommand::Usage(args) = command {
+        return usage::run(dashboard, args, is_json).await;
+    }
     let reservation =
         Reservation::new(dashboard, matches!(command, KeysCommand::Load { check: false, .. }));
     let (mut signals, mut running) = (Signals::new()?, None);
@@ -52,6 +56,7 @@ pub(crate) async fn run(
             KeysCommand::Save { directory, keep } => {
                 save(&reservation, logins, (directory, *keep), is_json).await
             }
+            KeysCommand::Usage(_) => Ok(String::new()),
             KeysCommand::Check { paths } => check(paths, is_json).await,
             KeysCommand::Load {
                 paths,

@@ -35,6 +35,8 @@ impl Record {
         | Order::ResumeKeys { .. }
         | Order::ReleaseKeys { result: None, .. }
         | Order::VerifyImport
+        | Order::MeasureKeys { .. }
+        | Order::StopMeasuring
         | Order::Backup = order
         {
             return None;

@@ -1,6 +1,6 @@
 //! The prefixes that an operator takes out of joins. No sample can prove that no script uses them, so the search never does that.
 //!
-//! Bounds: the first [`WORDS_MAX`] words of each key, and [`OFFERS_MAX`] prefixes.
+//! Bounds: the first words of each key, and [`OFFERS_MAX`] prefixes.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Search, TRIES_MAX, placed};
 use crate::SlotId;
 use crate::placement::rule_set::check_size;
-use crate::placement::shape::{halves, has_id, root_of, starts};
+use crate::placement::shape::prefixes_of;
 use crate::placement::{PlacementRule, RuleError, escaped};
 
 /// Fewer keys of the sample than this, or than a hundredth of all, are not worth a decision.
@@ -17,7 +17,6 @@ const KEYS_MIN: usize = 20;
 /// With fewer, they are spread already.
 const KEYS_PER_SLOT_MIN: usize = 16;
 
-const WORDS_MAX: usize = 4;
 const OFFERS_MAX: usize = 12;
 
 /// The keys of the sample with one prefix.
@@ -62,11 +61,8 @@ impl Search<'_> {
         for key in self.stored {
             let slot = placement.of(key.database).slot_of(&key.name);
             placement.of(key.database).trace(&key.name, |rule, bytes| {
-                let known = root_of(bytes).max(rule.beginning().len());
-                let ends = starts(bytes)
-                    .filter(|at| *at > known && *at < bytes.len() && is_open.contains(&rule));
                 for prefix in
-                    ends.take(WORDS_MAX).map(|at| halves(bytes, at).0).filter(|it| !has_id(it))
+                    prefixes_of(bytes, rule.beginning().len()).filter(|_| is_open.contains(&rule))
                 {
                     let Crowd { names, slots, weight } = all.entry(prefix.to_vec()).or_default();
                     names.insert(bytes.to_vec());

@@ -1,0 +1,187 @@
+//! Measures what fills the memory of the groups, and keeps the last result. It changes nothing, so it runs beside everything.
+//!
+//! Bounds: one measurement at a time, with [`BATCHES_MAX`] batches of keys and [`ALL_KEYS_PER_SECOND`].
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use admin_api::memory::{MeasuredGroup, MemoryReport};
+use admin_api::stats::Stats;
+use config::KeyNames;
+use futures_util::future::join_all;
+use tokio::sync::{Notify, Semaphore};
+use transfer::{KeyMeter, Tally};
+
+use crate::clients::observer::Observer;
+use crate::control::Control;
+use crate::events::now;
+use crate::product::{Refusal, is_clearly_more};
+
+const BATCHES_MAX: usize = 4;
+
+/// The limit for all servers together. The thread of the leader must stay free for failovers.
+const ALL_KEYS_PER_SECOND: u64 = 200_000;
+
+/// The last measurement, and how the proxies want its names to be shown. `None`: none of them has said so.
+pub type Measured = (MemoryReport, Option<KeyNames>);
+
+/// See the module.
+pub(crate) struct Usage {
+    control: Rc<Control>,
+    observer: Rc<Observer>,
+    last: RefCell<Option<Rc<Measurement>>>,
+}
+
+struct Measurement {
+    started_ms: u64,
+    groups: Vec<(RefCell<MeasuredGroup>, RefCell<Tally>)>,
+    is_running: Cell<bool>,
+    stop: Notify,
+}
+
+impl Usage {
+    pub(crate) fn new(control: Rc<Control>, observer: Rc<Observer>) -> Self {
+        Self { control, observer, last: RefCell::default() }
+    }
+
+    /// Begins a measurement, unless one runs. Returns its `started_ms`.
+    pub(crate) fn start(&self, keys_per_second: u64) -> Result<u64, Refusal> {
+        if keys_per_second == 0 {
+            return Err(Refusal::new("a measurement needs a rate of at least one key per second"));
+        }
+        let last = self.last.borrow().clone();
+        if let Some(running) = last.as_ref().filter(|it| it.is_running.get()) {
+            return Ok(running.started_ms);
+        }
+        let ids = self.control.read(|product| {
+            Vec::from_iter(product.groups().filter(|it| !it.servers.is_empty()).map(|it| it.id))
+        });
+        let share = ALL_KEYS_PER_SECOND
+            .checked_div(ids.len() as u64)
+            .ok_or_else(|| Refusal::new("the product has no servers"))?;
+        let meter = KeyMeter {
+            context: self.control.context(),
+            keys_per_second: keys_per_second.min(share),
+            batches: Semaphore::new(BATCHES_MAX),
+        };
+        let group = |id: &u16| {
+            (
+                MeasuredGroup { id: *id, ..MeasuredGroup::default() }.into(),
+                Tally::new(*id, ids.len()).into(),
+            )
+        };
+        let started_ms = (now() * 1000).max(last.map_or(0, |it| it.started_ms + 1));
+        let measurement = Rc::new(Measurement {
+            started_ms,
+            groups: ids.iter().map(group).collect(),
+            is_running: Cell::new(true),
+            stop: Notify::new(),
+        });
+        self.last.replace(Some(Rc::clone(&measurement)));
+        let control = Rc::clone(&self.control);
+        self.control.spawn(async move {
+            let all = measurement
+                .groups
+                .iter()
+                .map(|(group, tally)| measure(&control, &meter, group, tally));
+            tokio::select! {
+                biased;
+                () = measurement.stop.notified() => {}
+                _ = join_all(all) => {}
+            }
+            measurement.is_running.set(false);
+        });
+        Ok(started_ms)
+    }
+
+    /// Ends the running measurement. Its estimates stay.
+    pub(crate) fn stop(&self) {
+        if let Some(last) = &*self.last.borrow() {
+            last.is_running.set(false);
+            last.stop.notify_one();
+        }
+    }
+
+    /// The sums of one group, or of all.
+    pub(crate) fn report(&self, only: Option<u16>) -> Result<Option<Measured>, Refusal> {
+        let Some(last) = &*self.last.borrow() else { return Ok(None) };
+        let chosen =
+            last.groups.iter().filter(|(group, _)| only.is_none_or(|id| id == group.borrow().id));
+        let tallies = Vec::from_iter(chosen.map(|(_, tally)| tally.borrow()));
+        if let Some(id) = only.filter(|_| tallies.is_empty()) {
+            return Err(Refusal::new(format!("the last measurement has no group {id}")));
+        }
+        let group = |(group, tally): &(RefCell<MeasuredGroup>, RefCell<Tally>)| {
+            let tally = tally.borrow();
+            let (keys, bytes) = tally.total();
+            MeasuredGroup {
+                keys,
+                bytes,
+                keys_read: tally.keys_read(),
+                is_complete: tally.is_complete(),
+                ..group.borrow().clone()
+            }
+        };
+        let report = MemoryReport {
+            started_ms: last.started_ms,
+            is_running: last.is_running.get(),
+            groups: last.groups.iter().map(group).collect(),
+            hidden_because: None,
+            usage: Tally::usage(&Vec::from_iter(tallies.iter().map(|it| &**it))),
+        };
+        Ok(Some((report, self.key_names())))
+    }
+
+    /// The strictest setting of the proxies that answer.
+    fn key_names(&self) -> Option<KeyNames> {
+        let of = |stats: &Stats| match &stats.registration {
+            // A codis-proxy has no such setting.
+            None => Some(KeyNames::Show),
+            Some(report) => [KeyNames::Show, KeyNames::Hash, KeyNames::Hide]
+                .into_iter()
+                .find(|it| report.key_names == Some(it.to_string())),
+        };
+        self.observer
+            .read(|last| last.proxies.values().filter_map(|it| of(it.answer.as_ref().ok()?)).max())
+    }
+}
+
+/// Reads the first server of a group that answers to the end.
+async fn measure(
+    control: &Control,
+    meter: &KeyMeter,
+    group: &RefCell<MeasuredGroup>,
+    tally: &RefCell<Tally>,
+) {
+    let (id, mut error) = (group.borrow().id, "it has no server".to_owned());
+    for addr in servers_to_read(control, id) {
+        let Ok(parsed) = addr.parse() else { continue };
+        group.borrow_mut().server = addr;
+        match meter.measure(&parsed, tally).await {
+            Ok(()) => return,
+            Err(text) => error = text,
+        }
+    }
+    group.borrow_mut().error = Some(error);
+}
+
+/// The replicas that have the keys of the primary, and then that.
+fn servers_to_read(control: &Control, group: u16) -> Vec<String> {
+    control.read(|product| {
+        let Some(primary) = product.primary(group) else { return Vec::new() };
+        let theirs = control.servers.last_state(primary);
+        let has_keys = |addr: &&str| {
+            let own = control.servers.last_state(addr);
+            own.zip(theirs.as_ref()).is_some_and(|(own, theirs)| {
+                own.replicates(primary, theirs) && !is_clearly_more(theirs.keys, own.keys)
+            })
+        };
+        let servers = product.groups().filter(|it| it.id == group).flat_map(|it| &it.servers);
+        servers
+            .map(|it| it.addr.as_str())
+            .filter(has_keys)
+            .chain([primary])
+            .map(str::to_owned)
+            .collect()
+    })
+}

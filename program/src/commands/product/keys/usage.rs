@@ -1,0 +1,72 @@
+//! `keyway admin keys usage`: lets the leader measure the keys, and shows its progress and its result.
+
+use std::time::Duration;
+
+use admin_api::http::Method;
+use admin_api::memory::{MEMORY_PATH, MemoryReport};
+use anyhow::{Context as _, Result, bail};
+use dashboard::Order;
+use tokio::time::{Instant, sleep};
+
+use super::{Client, PROGRESS_PERIOD};
+use crate::admin::memory;
+use crate::cli::UsageArgs;
+use crate::commands::slots::show;
+use crate::process::output;
+use crate::proxy::Signals;
+
+/// The pauses between questions grow up to [`PROGRESS_PERIOD`].
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+
+/// Runs the command, and returns its output.
+pub(super) async fn run(dashboard: &Client<'_>, args: &UsageArgs, is_json: bool) -> Result<String> {
+    let report = match args.last {
+        true => read(dashboard, args)
+            .await?
+            .context("this leader has not measured the keys: run the command without --last")?,
+        false => measure(dashboard, args).await?,
+    };
+    let text = match is_json {
+        true => serde_json::to_string(&report)? + "\n",
+        false => memory::tables(&report, args.group, output::has_colours()),
+    };
+    let mut groups = report.groups.iter().filter(|it| args.group.is_none_or(|id| id == it.id));
+    if let Some((id, error)) = groups.find_map(|it| Some((it.id, it.error.as_ref()?))) {
+        output::print(text.as_bytes())?;
+        bail!("the result is incomplete, because group {id} could not be read: {error}");
+    }
+    Ok(text)
+}
+
+async fn measure(dashboard: &Client<'_>, args: &UsageArgs) -> Result<MemoryReport> {
+    if let Some(id) = args.group {
+        let groups = dashboard.product().await?.groups;
+        anyhow::ensure!(groups.iter().any(|it| it.id == id), "the product has no group {id}");
+    }
+    let mut signals = Signals::new()?;
+    let started = dashboard
+        .text_of(&Order::MeasureKeys { keys_per_second: Some(args.keys_per_second) })
+        .await?;
+    let (begun, mut pause) = (Instant::now(), FIRST_PAUSE);
+    loop {
+        tokio::select! {
+            _ = signals.next() => drop(dashboard.order(&Order::StopMeasuring).await?),
+            () = sleep(pause) => pause = PROGRESS_PERIOD.min(pause * 2),
+        }
+        let report = read(dashboard, args).await?.filter(|it| it.started_ms.to_string() == started);
+        let report = report.context("the measurement has ended, because the leader has changed or another one has begun: repeat the command")?;
+        if !report.is_running {
+            return Ok(report);
+        }
+        if begun.elapsed() > PROGRESS_PERIOD / 2 {
+            show(&memory::progress(&report));
+        }
+    }
+}
+
+async fn read(dashboard: &Client<'_>, args: &UsageArgs) -> Result<Option<MemoryReport>> {
+    let group = args.group.map(|id| id.to_string());
+    let query = Vec::from_iter(group.as_deref().map(|id| ("group", id)));
+    let body = dashboard.request(Method::GET, MEMORY_PATH, &query, Vec::new()).await?;
+    serde_json::from_str(&body).with_context(|| format!("read the response of {}", dashboard.addr))
+}

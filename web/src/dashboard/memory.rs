@@ -1,0 +1,59 @@
+//! `GET /api/keyway/memory`: the last measurement of what fills the memory, or `null`. Reading it starts none.
+
+use actix_web::HttpRequest;
+use actix_web::web::{Data, Query};
+use admin_api::memory::MemoryReport;
+use config::KeyNames;
+use dashboard::{Measured, QueryMemory};
+use serde::Deserialize;
+
+use super::leader::pass_on;
+use super::{ACTOR_TIMEOUT, DashboardAdmin, refused};
+use crate::proxy::key_names::replaced;
+use crate::shared::reply;
+use crate::shared::reply::{Refusal, Response};
+
+/// Whose sums are wanted.
+#[derive(Deserialize)]
+pub(super) struct Selection {
+    group: Option<u16>,
+}
+
+/// See the module.
+pub(super) async fn page(
+    request: HttpRequest,
+    admin: Data<DashboardAdmin>,
+    selection: Query<Selection>,
+) -> Response {
+    if let Some(response) = pass_on(&request, &admin, Vec::new()).await? {
+        return Ok(response);
+    }
+    let answer = admin.dashboard.send(QueryMemory(selection.group)).timeout(ACTOR_TIMEOUT).await;
+    let answer = answer.map_err(|_| Refusal::new("the dashboard did not respond in time"))?;
+    let measured = answer.map_err(|error| refused(&error))?;
+    Ok(reply::compact_json(&measured.map(|it| protected(&admin, it))))
+}
+
+/// Replaces the names that the proxies would not show to this reader.
+fn protected(admin: &DashboardAdmin, (mut report, names): Measured) -> MemoryReport {
+    let (names, reason) = match names {
+        _ if !admin.shows_keys() => (
+            KeyNames::Hide,
+            "the proxies have a password, and the dashboard has no users".to_owned(),
+        ),
+        None => (KeyNames::Hide, "no proxy has reported its setting `key_names`".to_owned()),
+        Some(KeyNames::Show) => return report,
+        Some(names) => (names, format!("`key_names` is `{names}`")),
+    };
+    let password = if admin.product_password.is_empty() {
+        &admin.proxy_password
+    } else {
+        &admin.product_password
+    };
+    let (keys, prefixes) = (&mut report.usage.largest, &mut report.usage.prefixes);
+    let prefixes = prefixes.iter_mut().map(|it| &mut it.name).filter(|name| !name.is_empty());
+    for name in keys.iter_mut().map(|it| &mut it.name).chain(prefixes) {
+        *name = replaced(names, password.expose(), name.as_bytes()).unwrap_or_default();
+    }
+    MemoryReport { hidden_because: Some(reason), ..report }
+}
