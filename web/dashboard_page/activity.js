@@ -34,7 +34,9 @@ export async function showActivity({ leader, dashboard_versions: versions = {}, 
   requestedAt = performance.now();
   const now = await request("/api/keyway/load").then((load) => load.activity ?? {}, () => /** @type {Activities} */ ({}));
   const all = Object.values(now);
-  fixed("latency").textContent = `${latency(now)} · from ${all.length} of ${plural(proxies.length, "proxy")}`;
+  const [highest, others] = latency(now);
+  fixed("latency-number").textContent = highest;
+  fixed("latency").textContent = `${others} · from ${all.length} of ${plural(proxies.length, "proxy")}`;
   last = now;
   const empty = all.length === 0 ? "Unknown." : all[0].hot_keys ? "None." : "Keys are only shown if the dashboard has users.";
   const show = (/** @type {string} */ id, /** @type {HTMLElement[]} */ rows) => showChildren(fixed(id), rows.length > 0 ? rows : [emptyRow(3, empty)]);
@@ -46,14 +48,15 @@ export async function showActivity({ leader, dashboard_versions: versions = {}, 
 }
 
 /**
- * The percentiles of the requests since the last answer of each proxy.
+ * The 99th percentile of the requests since the last answer of each proxy, and a text with others.
  * @param {Activities} now
  */
 function latency(now) {
   const known = Object.entries(now).filter(([addr, one]) => last[addr]?.run_id === one.run_id);
   const bins = known.flatMap(([addr, one]) => numbers.binsSince(one.latency, last[addr].latency)).sort((a, b) => a[0] - b[0]);
-  if (bins.length === 0) return known.length > 0 ? "No recent requests" : "Latency unknown";
-  return `Latency: ${[50, 99, 99.9].map((share) => `p${share} ${numbers.time(numbers.quantile(bins, share / 100))}`).join(", ")}`;
+  if (bins.length === 0) return ["–", known.length > 0 ? "no recent requests" : "unknown"];
+  const time = (/** @type {number} */ share) => numbers.time(numbers.quantile(bins, share));
+  return [time(0.99), `p50 ${time(0.5)}, p99.9 ${time(0.999)}`];
 }
 
 /** @param {Activity[]} all */

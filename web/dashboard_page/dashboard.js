@@ -14,6 +14,7 @@ import { addLoad, busiestSlots, loadColors, loadOf } from "./load.js";
 import { showMemory, startMemory } from "./memory.js";
 import { showNotices, startNotices, statusOf } from "./notices.js";
 import * as numbers from "./numbers.js";
+import { showOverview } from "./overview.js";
 import { showPlacement } from "./placement.js";
 import { SLOTS } from "./product.js";
 import { slotNumbers } from "./ranges.js";
@@ -108,7 +109,9 @@ function show(product) {
   setState("shown", ...statusOf(product));
   showNotices(product);
   byId("welcome").hidden = product.groups.length > 0;
-  for (const id of ["slots-card", "history-card", "groups-card", "memory-card", "placement-card"]) byId(id).hidden = product.groups.length === 0;
+  for (const id of ["overview", "machines-card", "slots-card", "history-card", "groups-card", "memory-card", "placement-card"]) byId(id).hidden = product.groups.length === 0;
+  showOverview(product);
+  placeSlots(product);
   showImport(product.import);
   showSlots(product);
   showMigrations(product);
@@ -120,6 +123,12 @@ function show(product) {
   showTrends(product, request);
   showActivity(product, request);
   showMemory(request);
+}
+
+/** The map and the migrations come first while slots move. */
+function placeSlots({ migrations, waiting }) {
+  const next = byId(migrations.length > 0 || waiting ? "overview" : "activity-card");
+  if (byId("migrations-card").nextElementSibling !== next) next.before(byId("slots-card"), byId("migrations-card"));
 }
 
 function showSlots({ groups, offline, migrations, waiting }) {

@@ -4,7 +4,7 @@ import { slotNumbers } from "./ranges.js";
 
 /**
  * @typedef {{ order: string, [field: string]: unknown }} Order
- * @typedef {{ addr: string, error: ?string, memory: number, memory_max: number, memory_growth?: ?number, serves_reads: boolean, is_in_maintenance?: boolean }} Server
+ * @typedef {{ addr: string, error: ?string, keys: number, memory: number, memory_max: number, memory_growth?: ?number, serves_reads: boolean, is_in_maintenance?: boolean }} Server
  * @typedef {{ id: number, slots: string, is_draining?: boolean, servers: Server[] }} Group
  * @typedef {{ label: string, order: Order }} Remedy
  * @typedef {{ kind: string, text: string, is_warning: boolean, group?: ?number, remedy?: ?Remedy }} Problem
@@ -25,6 +25,8 @@ import { slotNumbers } from "./ranges.js";
  * @typedef {object} Product
  * @property {string} product_name
  * @property {Group[]} groups
+ * @property {{ addr: string, error: ?string, ops: number, clients: number, memory: number }[]} proxies
+ * @property {{ replica: ?string }[]} [silent_primaries]
  * @property {string} offline
  * @property {{ target: number }[]} migrations
  * @property {string[]} problems

@@ -28,7 +28,7 @@ macro_rules! script {
     };
 }
 
-const FILES: [File; 17] = [
+const FILES: [File; 18] = [
     File {
         name: "dashboard.css",
         content_type: "text/css; charset=utf-8",
@@ -45,6 +45,7 @@ const FILES: [File; 17] = [
     script!("memory.js"),
     script!("notices.js"),
     script!("import.js"),
+    script!("overview.js"),
     script!("placement.js"),
     script!("product.js"),
     script!("ranges.js"),

@@ -21,6 +21,9 @@ fn the_page_shows_fullness_and_the_requests_of_all_proxies() {
     let (mut client, version) = (scene.proxies[1].client(), env!("CARGO_PKG_VERSION"));
     for (selector, text) in [
         ("#latency", "p99"),
+        ("#latency-number", "s"),
+        ("#fullest-detail", "group 1, "),
+        ("#machines", "2 primaries, 2 proxies"),
         ("#hot-keys", "<i>hot"),
         ("#slow-requests", "<b>slow"),
         ("#proxies", version),
