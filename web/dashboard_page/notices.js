@@ -32,6 +32,9 @@ const DIALOGS = new Map([
   ["keys_without_slots", ["Assign slots", "assign"]],
 ]);
 
+/** The remedies that can delete or hide keys. A promotion can, too, unless the dashboard has chosen its replica. */
+const LOSING_ORDERS = ["assign", "synchronize", "delete_stray_keys", "allow_eviction", "remove_proxy", "promote"];
+
 /** The ids of the lists that show all their items. @type {Set<string>} */
 const expanded = new Set();
 
@@ -63,8 +66,9 @@ export function showNotices(product) {
   const [text = "", kind = "", explanation = ""] = MODES[product.sentinels.length > 0 ? "sentinels" : product.failover ?? ""] ?? [];
   Object.assign(fixed("failover"), { textContent: text, title: explanation, hidden: text === "" }).dataset.kind = kind;
   const all = problemsOf(product);
-  showList("problems", all.filter((problem) => !problem.is_warning), problemItem);
-  showList("warnings", all.filter((problem) => problem.is_warning), problemItem);
+  const itemOf = (/** @type {Problem} */ problem) => problemItem(problem, (product.silent_primaries ?? []).map(({ replica }) => replica));
+  showList("problems", all.filter((problem) => !problem.is_warning), itemOf);
+  showList("warnings", all.filter((problem) => problem.is_warning), itemOf);
   const isNew = (/** @type {Failover} */ one) => Date.now() / 1000 - one.time < BANNER_SECONDS && !dismissed.includes(keyOf(one));
   showList("failovers", (product.failovers ?? []).filter(isNew), failoverItem);
 }
@@ -97,8 +101,11 @@ function viewButton(text, data) {
   return made;
 }
 
-/** @param {Problem} problem */
-function problemItem(problem) {
+/**
+ * @param {Problem} problem
+ * @param {unknown[]} successors the replicas that should take over
+ */
+function problemItem(problem, successors) {
   const item = element("li", element("span", ...withCode(sentence(problem.text))));
   item.dataset.kind = problem.is_warning ? "note" : isOutage(problem) ? "bad" : "warn";
   item.dataset.problem = problem.kind;
@@ -106,7 +113,10 @@ function problemItem(problem) {
   if (kind) item.append(Object.assign(element("a", "Explain"), { href: `/page/problems.html#${encodeURIComponent(kind)}`, target: "_blank", title: kind }));
   if (remedy) {
     const label = remedy.label.charAt(0).toUpperCase() + remedy.label.slice(1).replaceAll("`", "");
-    item.append(button(label, "remedy", { text, label, order: JSON.stringify(remedy.order) }));
+    const { order } = remedy;
+    const made = button(label, "remedy", { text, label, order: JSON.stringify(order) });
+    made.classList.toggle("losing", LOSING_ORDERS.includes(order.order) && !(order.order === "promote" && successors.includes(order.addr)));
+    item.append(made);
   } else if (DIALOGS.has(kind)) {
     const [label, action] = DIALOGS.get(kind) ?? [];
     item.append(button(label, action, group ? { group } : {}));
