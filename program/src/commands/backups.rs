@@ -1,4 +1,4 @@
-//! `keyway admin backup`, `restore` and `recover`.
+//! `keyway admin state` and `recover`.
 //!
 //! Bounds: a backup has at most [`BACKUP_BYTES_MAX`] bytes.
 
@@ -18,16 +18,16 @@ const BACKUP_BYTES_MAX: u64 = 8 << 20;
 
 /// The order for a command.
 pub(super) fn order(command: &BackupCommand) -> Result<Order> {
+    if let Some(args) = command.restored() {
+        let backup = read(&args.file)
+            .with_context(|| format!("read the backup `{}`", args.file.display()))?;
+        return Ok(Order::Restore { backup, by_keys: args.by_keys });
+    }
     Ok(match command {
-        BackupCommand::Backup { .. } => Order::Backup,
-        BackupCommand::Restore { file, by_keys, .. } => {
-            let backup =
-                read(file).with_context(|| format!("read the backup `{}`", file.display()))?;
-            Order::Restore { backup, by_keys: *by_keys }
-        }
         BackupCommand::Recover { keep_product, .. } => {
             Order::Recover { keeps_product: *keep_product }
         }
+        _ => Order::Backup,
     })
 }
 

@@ -84,7 +84,7 @@ async fn execute(
             )
             .await
         }
-        ProductCommand::Backups(crate::cli::BackupCommand::Backup { file }) => {
+        ProductCommand::Backups(command) if let Some(file) = command.saved() => {
             super::backups::save(dashboard, file, is_json).await
         }
         ProductCommand::Group { command: GroupCommand::Ensure { groups } } => {
