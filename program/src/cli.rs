@@ -54,14 +54,13 @@ Examples:
   keyway serve 127.0.0.1:6379 127.0.0.1:6380    two servers behind one address, with a dashboard
   keyway proxy 127.0.0.1:6379 127.0.0.1:6380    the same without a dashboard
   keyway admin slots move --slots 0-99 --to 127.0.0.1:6381    move slots to a third server
-  keyway admin stats                            statistics of a running proxy
-  keyway proxy --cluster 127.0.0.1:7000         a Redis Cluster behind one address
-  keyway proxy --config proxy.toml --fillslots slots.json    like codis-proxy 3.2";
+  keyway admin status                           servers, proxies and problems
+  keyway proxy --cluster 127.0.0.1:7000         a Redis Cluster behind one address";
 
 /// Keyway: many Redis or Valkey servers behind one address
 ///
-/// A proxy that shards keys over Redis or Valkey servers. Clients see a single server. Keyway
-/// accepts the settings, slot files and flags of Codis.
+/// A proxy that shards keys over Redis or Valkey servers. Clients see a single server.
+/// All servers and proxies behind one address are a product, and a dashboard manages it.
 #[derive(Parser)]
 #[command(
     name = "keyway",
@@ -112,7 +111,7 @@ impl Cli {
 
 /// The command line with the help that users see. Completions and manual pages list all options of each command.
 pub(crate) fn program() -> clap::Command {
-    Cli::command().mut_subcommand("admin", help::by_task)
+    help::shortened(Cli::command())
 }
 
 /// A command of the program.

@@ -1,4 +1,4 @@
-//! The help of `keyway admin`: its commands by task, and its general options only once.
+//! The help: the commands of `keyway admin` by task, and its general options only once. Only `--help` has what Codis needs.
 
 use std::fmt::Write as _;
 
@@ -8,33 +8,61 @@ const GENERAL_OPTIONS: &str = "General options";
 
 /// The headings and their commands.
 const TASKS: [(&str, &[&str]); 7] = [
-    ("Look at a proxy", &["stats", "backends", "find", "hotkeys", "model", "ping"]),
+    ("Look at a proxy", &["stats", "backends", "find", "hotkeys", "ping"]),
     ("Move slots, with or without a dashboard", &["slots", "readiness", "placement"]),
-    ("Control a proxy", &["fill", "start", "shutdown", "loglevel", "reset"]),
+    ("Control a proxy", &["shutdown", "loglevel", "reset"]),
     (
         "Manage servers and proxies, with a dashboard",
-        &[
-            "status",
-            "events",
-            "apply",
-            "group",
-            "proxies",
-            "rebalance",
-            "migrate",
-            "migrations",
-            "assign",
-        ],
+        &["status", "events", "apply", "group", "proxies", "rebalance", "migrations", "assign"],
     ),
     (
         "Replace primaries, with a dashboard",
         &["promote", "maintenance", "drill", "durability", "sentinels"],
     ),
     ("Measure, save, load and import keys, with a dashboard", &["keys", "import"]),
-    ("Save the state of a dashboard", &["backup", "restore", "recover"]),
+    ("Save the state of a dashboard", &["state", "recover"]),
 ];
 
+/// The same for the commands that `-h` leaves out.
+const RARE_TASKS: [(&str, &[&str]); 2] = [
+    ("As in Codis", &["model", "fill", "start", "migrate"]),
+    ("Earlier names", &["backup", "restore"]),
+];
+
+const CODIS_EXAMPLE: &str =
+    "  keyway proxy --config proxy.toml --fillslots slots.json    like codis-proxy 3.2";
+
+/// The flags of `keyway proxy` and `keyway serve` that `-h` leaves out, besides those under the heading Codis.
+const CODIS_FLAGS: [&str; 8] = [
+    "fillslots",
+    "filesystem",
+    "ulimit",
+    "product_auth",
+    "session_auth",
+    "topology",
+    "coordinator",
+    "proxy_id",
+];
+
+/// Changes the help of the program, but not what it accepts.
+pub(super) fn shortened(program: Command) -> Command {
+    let short = |arg: Arg| {
+        let is_rare =
+            CODIS_FLAGS.contains(&arg.get_id().as_str()) || arg.get_help_heading() == Some("Codis");
+        arg.hide_short_help(is_rare)
+    };
+    let examples = format!("{}\n{CODIS_EXAMPLE}", super::EXAMPLES);
+    let more = format!("{}\n{examples}", listed(&program, &[("For Codis", &["ha"])]).trim_start());
+    program
+        .after_long_help(more)
+        .mut_subcommand("ha", |ha| ha.hide(true))
+        .mut_subcommand("serve", |serve| serve.mut_args(short))
+        .mut_subcommand("proxy", |proxy| proxy.mut_args(short).after_long_help(examples))
+        .mut_subcommand("admin", by_task)
+}
+
 /// Changes the help of `keyway admin`, but not what it accepts.
-pub(super) fn by_task(admin: Command) -> Command {
+fn by_task(admin: Command) -> Command {
     let general = |arg: Arg| match arg.is_global_set() {
         true => arg.help_heading(GENERAL_OPTIONS),
         false => arg,
@@ -42,7 +70,12 @@ pub(super) fn by_task(admin: Command) -> Command {
     let admin = admin.mut_args(general);
     let hidden: Vec<Arg> = admin.get_arguments().map(|arg| arg.clone().hide(true)).collect();
     let template = template(&admin);
-    admin.help_template(template).mut_subcommands(|command| with_hint(command.args(&hidden)))
+    let examples = admin.get_after_help().cloned().unwrap_or_default();
+    let more = format!("{}\n{examples}", listed(&admin, &RARE_TASKS).trim_start());
+    admin
+        .help_template(template)
+        .after_long_help(more)
+        .mut_subcommands(|command| with_hint(command.args(&hidden)))
 }
 
 fn with_hint(command: Command) -> Command {
@@ -52,17 +85,25 @@ fn with_hint(command: Command) -> Command {
 }
 
 fn template(admin: &Command) -> String {
+    let (header, tasks) = (super::STYLES.get_header(), listed(admin, &TASKS));
+    format!(
+        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n{tasks}\n{header}{GENERAL_OPTIONS}:{header:#}\n{{options}}{{after-help}}"
+    )
+}
+
+/// Some subcommands under their headings.
+fn listed(parent: &Command, tasks: &[(&str, &[&str])]) -> String {
     let (header, literal) = (super::STYLES.get_header(), super::STYLES.get_literal());
-    let mut text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
-    for (task, names) in TASKS {
+    let mut text = String::new();
+    for (task, names) in tasks {
         // Writing to a string cannot fail.
         let _ = write!(text, "\n{header}{task}:{header:#}\n");
-        for command in names.iter().filter_map(|name| admin.find_subcommand(name)) {
+        for command in names.iter().filter_map(|name| parent.find_subcommand(name)) {
             let (name, about) = (command.get_name(), command.get_about().cloned());
             let _ = writeln!(text, "  {literal}{name:12}{literal:#} {}", about.unwrap_or_default());
         }
     }
-    format!("{text}\n{header}{GENERAL_OPTIONS}:{header:#}\n{{options}}{{after-help}}")
+    text
 }
 
 #[cfg(test)]
@@ -70,11 +111,32 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_the_long_help_has_what_codis_needs() {
+        for (command, rare) in [
+            ("", "\n  ha "),
+            ("serve", "--topology"),
+            ("proxy", "--http-addr"),
+            ("admin", "\n  backup "),
+        ] {
+            let has = |flag| {
+                let words = ["keyway"].into_iter().chain(command.split_whitespace()).chain([flag]);
+                crate::cli::program()
+                    .try_get_matches_from(words)
+                    .unwrap_err()
+                    .to_string()
+                    .contains(rare)
+            };
+            assert_eq!((has("-h"), has("--help")), (false, true), "{command}");
+        }
+    }
+
+    #[test]
     fn each_command_is_listed_once() {
         let program = crate::cli::program();
         let commands = program.find_subcommand("admin").unwrap().get_subcommands();
         let mut names: Vec<_> = commands.map(Command::get_name).collect();
-        let mut listed: Vec<_> = TASKS.iter().flat_map(|(_, names)| names.to_vec()).collect();
+        let mut listed: Vec<_> =
+            TASKS.iter().chain(&RARE_TASKS).flat_map(|(_, names)| names.to_vec()).collect();
         names.sort_unstable();
         listed.sort_unstable();
         assert_eq!(listed, names);
