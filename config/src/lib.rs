@@ -56,7 +56,7 @@ pub use error::{ConfigError, Origin, Problem};
 pub use loader::any_file::AnySettings;
 pub use loader::serve::{ADMIN_USER, ServeLoader, Served};
 pub use loader::{Loaded, Loader, ReadSecret, has_secrets};
-pub use open_ports::with_plain_names;
+pub use open_ports::{use_plain_names, with_own_names, with_plain_names};
 pub use secret::Secret;
 pub use security::{Networks, TlsFiles, TlsSettings, user_limit};
 pub use serve::ServeConfig;

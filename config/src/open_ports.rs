@@ -1,6 +1,7 @@
 //! The ports that other machines can use without a password: the one answer for `keyway check`, `status` and the page.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::{ClientCertificates, Config, DashboardConfig, KeyNames};
 
@@ -47,10 +48,26 @@ impl DashboardConfig {
     }
 }
 
-/// Such a warning with the names of the settings of `keyway serve`.
+/// Whether this process belongs to `keyway serve`.
+static IS_SERVED: AtomicBool = AtomicBool::new(false);
+
+/// Lets [`with_own_names`] return the names of `keyway serve`.
+pub fn use_plain_names() {
+    IS_SERVED.store(true, Ordering::Relaxed);
+}
+
+/// A message with the names of settings that the operator of this process uses.
+#[must_use]
+pub fn with_own_names(text: &str) -> String {
+    if IS_SERVED.load(Ordering::Relaxed) { with_plain_names(text) } else { text.to_owned() }
+}
+
+/// A message with the names of the settings of `keyway serve`.
 #[must_use]
 pub fn with_plain_names(warning: &str) -> String {
-    let text = warning.replace("`session_auth`", "`client_password`");
+    let text = warning
+        .replace("`session_auth`", "`client_password`")
+        .replace("`product_auth`", "`server_password`");
     ["`users`", "`admin_auth`", "`proxy_auth`"]
         .iter()
         .fold(text, |text, name| text.replace(name, "`admin_password`"))

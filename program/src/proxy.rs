@@ -427,7 +427,10 @@ fn warn_about_open_access(
     {
         warn!(
             log,
-            "clients that do not log in may do everything: add `user default off` to `acl_file`, or set `session_auth`"
+            "{}",
+            config::with_own_names(
+                "clients that do not log in may do everything: add `user default off` to `acl_file`, or set `session_auth`"
+            )
         );
     }
     if !config.is_admin_open() || admin_addr.ip().is_loopback() {
@@ -439,8 +442,8 @@ fn warn_about_open_access(
             operators, or set the same `product_auth` for servers, proxies and the dashboard";
             "admin" => %admin_addr);
     } else {
-        warn!(log, "the admin api has no password: set `admin_auth`, or let a firewall protect the \
-            address"; "admin" => %admin_addr);
+        warn!(log, "{}", config::with_own_names("the admin api has no password: set `admin_auth`, or let a firewall protect the \
+            address"); "admin" => %admin_addr);
     }
 }
 

@@ -8,6 +8,8 @@ use acl::UserFile;
 use config::Config;
 use net::watched::{Expiring, Watched};
 
+const NO_USER: &str = "it has no user, so every client could do everything: add `user default off`, or set `session_auth`";
+
 /// See the module.
 #[derive(Debug)]
 pub struct AclFile(pub(crate) UserFile);
@@ -33,14 +35,14 @@ impl AclFile {
         let parse = move |files: &[Vec<u8>], old: Option<&Self>| {
             let new = UserFile::parse(&files.concat())?;
             match (has_password, old.and_then(|old| old.0.get(&own)), new.get(&own)) {
-                (true, _, Some(_)) => Err(format!(
+                (true, _, Some(_)) => Err(config::with_own_names(&format!(
                     "`session_auth` is the password of the user `{own}`: remove one of them"
-                )),
+                ))),
                 (false, Some(_), None) => {
                     Err("without the user `default`, every client could do everything".to_owned())
                 }
-                (false, ..) if new.is_empty() => Err("it has no user, so every client could do everything: add `user default off`, or set `session_auth`".to_owned()),
-_ => Ok(Self(new)),
+                (false, ..) if new.is_empty() => Err(config::with_own_names(NO_USER)),
+                _ => Ok(Self(new)),
             }
         };
         config.acl_file.as_deref().map(|path| Watched::load("acl_file", &[path], parse)).transpose()

@@ -63,7 +63,7 @@ pub(crate) enum ServerError {
 }
 
 /// Where the password of a server belongs.
-const PASSWORD_ADVICE: &str = "correct the password or the user. Keyway logs in with `product_auth` and `product_user`. \
+const PASSWORD_ADVICE: &str = "correct the password or the user. Keyway logs in with `server_password` (without `serve`: `product_auth`) and `product_user`. \
     A proxy can also have the server in `servers`, as `redis://USER:PASSWORD@HOST:PORT`; such a password is for this \
     server only. Change the settings of all proxies, and restart them";
 

@@ -17,6 +17,7 @@ pub(crate) fn run(args: &ServeArgs) -> Result<(), Failure> {
     if args.default_config {
         return Ok(output::print(config::default_file::<ServeConfig>().as_bytes())?);
     }
+    config::use_plain_names();
     let parent = Parent::of_process()?;
     let text = match &parent {
         Some(parent) => parent.brief.settings.clone(),

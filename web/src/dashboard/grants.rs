@@ -57,7 +57,9 @@ fn checked_token(
         grant_proof(&model.product_name, &admin.proxy_password, &model.admin_addr, &query.proxy);
     let given = header(request, HeaderName::from_static(PROOF_HEADER)).unwrap_or_default();
     if guess(request, || proof.matches(given.as_bytes())) != Some(true) {
-        return Err(Refusal::new("the proof is for another `product_auth` or another dashboard"));
+        return Err(Refusal::new(config::with_own_names(
+            "the proof is for another `product_auth` or another dashboard",
+        )));
     }
     Ok(query.proxy)
 }

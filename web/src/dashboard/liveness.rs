@@ -21,7 +21,9 @@ pub(super) async fn page(
     let proof = fleet_proof(&questioners.product_name, &questioners.password, &addrs);
     let given = header(&request, HeaderName::from_static(PROOF_HEADER)).unwrap_or_default();
     if guess(&request, || proof.matches(given.as_bytes())) != Some(true) {
-        return Err(Refusal::new("only processes with the same `product_auth` may ask this"));
+        return Err(Refusal::new(config::with_own_names(
+            "only processes with the same `product_auth` may ask this",
+        )));
     }
     Ok(reply::compact_json(&query.answer().await))
 }

@@ -171,8 +171,9 @@ impl Proxies {
         }
         self.client(&proxy).get("xping/{xauth}").await.map_err(|error| {
             format!(
-                "the proxy at {}: {error}; do both have the same `product_auth`?",
-                proxy.admin_addr
+                "the proxy at {}: {error}; {}",
+                proxy.admin_addr,
+                config::with_own_names("do both have the same `product_auth`?")
             )
         })?;
         Ok(proxy)

@@ -148,7 +148,10 @@ pub(crate) fn problems(members: &Members, last: &Observations) -> Vec<Problem> {
         if let Some(Err(error)) = last.proxies.get(&proxy.token).map(|one| &one.answer) {
             if error.cause().contains("xauth") {
                 let text = format!(
-                    "the proxy {addr} refuses the password, so slots cannot change: the dashboards need its product_auth, or its admin_auth as their proxy_auth. If another proxy has taken its address, remove it with force"
+                    "the proxy {addr} refuses the password, so slots cannot change: {}. If another proxy has taken its address, remove it with force",
+                    config::with_own_names(
+                        "the dashboards need its `product_auth`, or its `admin_auth` as their `proxy_auth`"
+                    )
                 );
                 return Some(Problem::new(ProblemKind::SilentProxy, text));
             }

@@ -5,7 +5,7 @@ use crate::clients::servers::{WriteRefusal, high_memory_use};
 use admin_api::problems::ProblemKind;
 use net::migrate::ServerMemory;
 
-const PASSWORD_ADVICE: &str = "Its password must be product_auth";
+const PASSWORD_ADVICE: &str = "Its password must be `product_auth`";
 
 /// A primary that is full within this time has a warning.
 const FILLING_MINUTES: u64 = 6 * 60;
@@ -63,7 +63,11 @@ impl GroupFacts<'_> {
         let (_, advice) = advice.iter().find(|(error, _)| cause.contains(error))?;
         Some(Problem::new(
             ProblemKind::RefusingPrimary,
-            format!("the primary {} refuses requests ({cause:.200}). {advice}", self.addr()),
+            format!(
+                "the primary {} refuses requests ({cause:.200}). {}",
+                self.addr(),
+                config::with_own_names(advice)
+            ),
         ))
     }
 
