@@ -58,8 +58,8 @@ fn of_standalone_servers(program: &str, servers: &str) -> String {
         "this is a file of {program}, which Keyway cannot read. {program} places keys differently: with \
          the same servers, clients would miss many existing keys. Keyway can replace it for empty servers, for \
          caches that you flush first, and for a single server: run `keyway proxy {servers}`, one proxy per pool. \
-         It cannot take over data that is spread over several servers: copy the keys through Keyway to \
-         new servers instead"
+         To keep keys that are spread over several servers, run `keyway serve` with new servers, and copy \
+         them with `keyway admin import start`: see docs/switching/import-keys.md"
     )
 }
 
