@@ -41,7 +41,7 @@ pub(crate) enum ProbeFailure {
     #[error("refuses the password of the proxy, check {setting}: {error}")]
     PasswordRefused {
         /// Where the password is set.
-        setting: &'static str,
+        setting: String,
         /// The reply of the backend.
         error: String,
     },
@@ -73,11 +73,11 @@ async fn probe_all(settings: &Settings, backends: Vec<BackendAddr>) -> Vec<Probe
 }
 
 /// The setting with the password for a backend.
-fn password_setting(settings: &Settings, addr: &BackendAddr) -> &'static str {
+fn password_setting(settings: &Settings, addr: &BackendAddr) -> String {
     if settings.backend_credentials.iter().any(|(known, _)| known == addr) {
-        "the URL of this server"
+        "the URL of this server".to_owned()
     } else {
-        "`product_auth`"
+        config::with_own_names("`product_auth`")
     }
 }
 
