@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::Finding;
 use super::source::Tree;
 
-const INDEX: &str = "docs/README.md";
+const INDEX: &str = "docs/SUMMARY.md";
 
 /// Files of earlier releases name their documents.
 pub(super) const RECORDINGS: &str = "integration/tests/releases/recordings/";
@@ -27,8 +27,7 @@ pub(super) fn check(tree: &Tree, exists: &dyn Fn(&str) -> bool) -> Vec<Finding> 
     }
     let pages = tree.texts().filter(|(path, _)| path.starts_with("docs/") && path.ends_with(".md"));
     for (path, _) in pages.filter(|(path, _)| *path != INDEX) {
-        let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
-        if !indexed.contains(path) && !indexed.contains(folder) {
+        if !indexed.contains(path) {
             findings.push(finding(path, 1, format!("{INDEX} has no link to this page")));
         }
     }
@@ -141,12 +140,13 @@ mod tests {
     fn links_need_their_page_and_its_heading() {
         let page = (
             "a/b.md",
-            "# `One` thing\n# Two\n# Two\n```\n# Code\n```\n[up](../README.md) [here](#two-1)",
+            "# `One` thing\n# Two\n# Two\n```\n# Code\n```\n[up](../SUMMARY.md) [here](#two-1)",
         );
-        let index = |text| check_pages(&[("README.md", text), page]);
+        let index = |text| check_pages(&[("SUMMARY.md", text), page]);
         assert_eq!(index("[b](a/b.md#one-thing) [web](https://example.org/a)"), [""; 0]);
         for missing in ["a/b.md#code", "a/b.md#two-2", "a/c.md"] {
-            let found = check_pages(&[("README.md", &format!("[b](a/b.md) [c]({missing})")), page]);
+            let found =
+                check_pages(&[("SUMMARY.md", &format!("[b](a/b.md) [c]({missing})")), page]);
             assert_eq!(found, [format!("`docs/{missing}` does not exist")]);
         }
         assert_eq!(index("nothing"), [format!("{INDEX} has no link to this page")]);
@@ -154,14 +154,14 @@ mod tests {
 
     #[test]
     fn pages_that_are_named_in_texts_must_exist() {
-        let found = check_pages(&[("README.md", concat!("See docs", "/gone.md."))]);
+        let found = check_pages(&[("SUMMARY.md", concat!("See docs", "/gone.md."))]);
         assert_eq!(found.len(), 1);
     }
 
     #[test]
     fn named_source_files_must_exist() {
         let found = check_pages(&[
-            ("README.md", "`src/ab.rs` `b.rs`"),
+            ("SUMMARY.md", "`src/ab.rs` `b.rs`"),
             ("src/ab.rs", "//! `ab.rs` `c/ab.rs`"),
         ]);
         assert_eq!(found, ["`b.rs` does not exist", "`c/ab.rs` does not exist"]);
