@@ -60,6 +60,10 @@ bench *args:
 doc:
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --document-private-items --locked
 
+# Build the manual with its search, and check its links. Open target/manual/html/index.html.
+manual:
+    packaging/manual target/manual
+
 # Check licences, sources and known vulnerabilities of the dependencies.
 deny:
     cargo deny check
