@@ -3,7 +3,7 @@
 import json
 import os
 
-from support import DIST, ROOT, Case, dist, release_only, run
+from support import DIST, ROOT, Case, dist, release_only, run, tool
 
 BUILD_SECONDS = 3600
 
@@ -29,6 +29,16 @@ class Files(Case):
         for path in ["operating/production.md", "prometheus/alerts.yml", "grafana/keyway.json"]:
             self.assertEqual((self.dir / "share/doc/keyway/docs" / path).read_text(), (ROOT / "docs" / path).read_text())
         run(self.dir / "bin/keyway", "check", self.dir / "share/keyway/proxy.toml")
+
+    def test_the_packages_have_the_manual_without_dead_links(self):
+        self.unpack(dist("*-linux.tar.gz"))
+        run("dpkg-deb", "--extract", dist("*.deb"), self.dir / "deb")
+        (self.dir / "deb/usr/share/common-licenses").symlink_to("/usr/share/common-licenses")
+        for documents in [self.dir / "share/doc/keyway", self.dir / "deb/usr/share/doc/keyway"]:
+            self.assertIn("keyway setup", (documents / "html/docs/operating/production.html").read_text())
+            [index] = documents.glob("html/searchindex*.js")
+            self.assertIn("docs/operating/production.html", index.read_text())
+            run(tool("lychee"), "--offline", "--include-fragments", "**/*.html", "**/*.md", cwd=documents)
 
     @release_only
     def test_the_program_is_small_and_its_symbols_are_apart(self):
