@@ -40,7 +40,7 @@ fn replication_over_other_ports_is_named() {
     cases::wait_connected(&servers[0]);
 }
 
-/// The procedure of docs/operating/server-password.md, while a client counts.
+/// The change of the password in docs/operating/security.md, while a client counts.
 #[test]
 fn the_password_changes_without_an_error_for_clients() {
     // Dashboards and proxies warn while their passwords differ.
