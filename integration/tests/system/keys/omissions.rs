@@ -169,7 +169,7 @@ fn keys_on_a_group_without_their_slot_are_named() {
     product.expect("keys load backup --yes", "0 keys were loaded");
 }
 
-/// The steps of docs/operating/recover-keys.md.
+/// The recovery in docs/operating/key-backups.md.
 #[test]
 fn a_directory_alone_leads_to_a_serving_product() {
     // The reply to ROLE stands for a list of search indexes.
