@@ -84,6 +84,28 @@ fn the_product_is_like_a_replica_until_the_end() {
     );
 }
 
+/// The source logs each attempt to change it.
+#[test]
+fn an_import_sends_no_write_to_its_source() {
+    for method in ["+psync", "-psync -sync"] {
+        let (source, product) = (source().redis7().start(), product());
+        let rules =
+            format!("+@all -@write -config|set -@scripting +function|list +function|dump {method}");
+        send(&source, &format!("DEBUG POPULATE 100;ACL SETUSER reader on >secret ~* &* {rules}"));
+        product.expect(
+            &format!("import start redis://reader:secret@{} --wait --yes", source.addr()),
+            "followed",
+        );
+        send(&source, "SET late 1");
+        product.expect("import finish", "accepts writes");
+        assert_eq!(product.reply("GET late"), "$1\r\n1\r\n");
+        let log = source.client().text(&["ACL", "LOG", "100"]);
+        let mut refused =
+            log.split("object\r\n").skip(1).map(|entry| entry.lines().nth(1).unwrap());
+        assert!(refused.all(|command| ["psync", "sync"].contains(&command)), "{log}");
+    }
+}
+
 /// Three of the four cases in which other tools end.
 #[test]
 fn a_cut_a_rename_across_groups_and_the_snapshot_of_valkey_need_no_second_copy() {
