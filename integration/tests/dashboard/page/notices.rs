@@ -148,6 +148,8 @@ fn a_large_product_with_problems_is_shown_as_text_and_has_remedies() {
     expect_texts(&mut browser);
     assert_eq!(browser.run(&has_text("#failover", "Failover off")), true);
 
+    let color = "return getComputedStyle(document.querySelector('#problems [data-action=remedy]')).backgroundColor";
+    assert_eq!(browser.run(color), "rgba(0, 0, 0, 0)", "a synchronization is no main button");
     browser.click("#problems [data-action=remedy]");
     browser.click("#dialog-confirm");
     browser.wait_for("the risk", &has_text("#dialog-risk", "a:1 has 7 keys"));
