@@ -1,4 +1,4 @@
-//! The cost of durable writes: products with one primary and one replica, with the modes `off` and `on`.
+//! The cost of durable writes: products with one primary and one replica, with the modes `off` and `on`, and one with two replicas.
 
 mod relay;
 
@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::measure::Spread;
+use crate::measure::ratio_cell;
 use crate::operations::generator::{Generator, Pipeline};
 use crate::processes::{Process, Processes};
 use crate::programs::Programs;
@@ -42,7 +43,12 @@ struct Product {
 }
 
 impl Product {
-    fn start(processes: &Processes, programs: &Programs, mode: &str, is_far: bool) -> Result<Self> {
+    fn start(
+        processes: &Processes,
+        programs: &Programs,
+        mode: &str,
+        (replicas, is_far): (usize, bool),
+    ) -> Result<Self> {
         let dir = tempfile::tempdir().context("create a temporary directory")?;
         let keyway = std::path::absolute(&programs.proxy(TargetKind::Keyway)?.path)?;
         let command = |program: &Path, line: &str| {
@@ -57,28 +63,21 @@ impl Product {
         let spawn = |name: &str, program: &Path, line: String| {
             processes.spawn(name, &mut command(program, &line), &dir.path().join(name))
         };
-        let [primary, replica, proxy, api, dashboard] =
-            [free_addr()?, free_addr()?, free_addr()?, free_addr()?, free_addr()?];
-        let listed = if is_far { relay::start(replica)? } else { replica };
-        let mut all = Vec::new();
-        for (name, addr) in [("primary", primary), ("replica", replica)] {
+        let [primary, proxy, api, dashboard] =
+            [free_addr()?, free_addr()?, free_addr()?, free_addr()?];
+        let replicas = (0..replicas).map(|_| free_addr()).collect::<Result<Vec<_>>>()?;
+        let (mut all, mut group) = (Vec::new(), Vec::new());
+        for addr in [primary].iter().chain(&replicas) {
+            let listed = if is_far && *addr != primary { relay::start(*addr)? } else { *addr };
+            let (port, announced) = (addr.port(), listed.port());
             let line = format!(
-                "--bind 127.0.0.1 --port {} --save  --dbfilename {name}.rdb --repl-diskless-sync-delay 0 --replica-announce-port {}",
-                addr.port(),
-                listed.port()
+                "--bind 127.0.0.1 --port {port} --save  --dbfilename {port}.rdb --repl-diskless-sync-delay 0 --replica-announce-port {announced}"
             );
-            all.push(spawn(name, &programs.redis_server.path, line)?);
+            all.push(spawn(&format!("server-{port}"), &programs.redis_server.path, line)?);
+            group.push(listed.to_string());
         }
-        let follow = |addr: SocketAddr| {
-            repeat(processes, || {
-                let mut client = Client::connect(replica)?;
-                client.call(&["REPLICAOF", "127.0.0.1", &addr.port().to_string()])?;
-                ensure!(
-                    client.call(&["INFO", "replication"])?.contains("link_status:up"),
-                    "the replica does not connect"
-                );
-                Ok(())
-            })
+        let follow = |addr| {
+            replicas.iter().try_for_each(|replica| repeat(processes, || follow(*replica, addr)))
         };
         follow(primary)?;
         all.push(spawn(
@@ -96,13 +95,12 @@ impl Product {
                 Duration::from_secs(60),
             )
         };
-        repeat(processes, || admin(&format!("group ensure {primary},{listed}")))?;
+        repeat(processes, || admin(&format!("group ensure {}", group.join(","))))?;
         repeat(processes, || {
             Client::connect(proxy)?
                 .fill((0..KEYS).map(|it| format!("key:{it:012}")), &"x".repeat(64))
         })?;
-        // Only `strict` fails if the replica is not in sync.
-        repeat(processes, || admin("durability strict"))?;
+        protect(processes, admin, replicas.len())?;
         admin(&format!("durability {mode}"))?;
         if is_far {
             // The dashboard would send the replica back to its primary.
@@ -111,6 +109,32 @@ impl Product {
         }
         Ok(Self { proxy, primary, _processes: all, _dir: dir })
     }
+}
+
+/// Waits until all replicas are in sync.
+fn protect(
+    processes: &Processes,
+    admin: impl Fn(&str) -> Result<String>,
+    replicas: usize,
+) -> Result<()> {
+    repeat(processes, || {
+        admin("durability strict")?;
+        ensure!(
+            admin("status")?.contains(&format!("in-sync replicas: {replicas}")),
+            "a replica is not in sync"
+        );
+        Ok(())
+    })
+}
+
+fn follow(replica: SocketAddr, primary: SocketAddr) -> Result<()> {
+    let mut client = Client::connect(replica)?;
+    client.call(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()])?;
+    ensure!(
+        client.call(&["INFO", "replication"])?.contains("link_status:up"),
+        "the replica does not connect"
+    );
+    Ok(())
 }
 
 pub(crate) fn repeat<T>(processes: &Processes, attempt: impl Fn() -> Result<T>) -> Result<T> {
@@ -140,12 +164,14 @@ pub(crate) fn measure(
     rounds: u32,
     seconds: u32,
 ) -> Result<String> {
-    let start = |mode, is_far| Product::start(processes, programs, mode, is_far);
-    let (near, far) =
-        ([start("off", false)?, start("on", false)?], [start("off", true)?, start("on", true)?]);
-    let mut text = "| command | clients | pipeline | replica | requests/s with `off` | `on` / `off` | own WAIT without a proxy / `off` |\n|---|--:|--:|---|--:|--:|--:|\n".to_owned();
+    let start = |is_far| {
+        let one = |mode, replicas| Product::start(processes, programs, mode, (replicas, is_far));
+        anyhow::Ok([one("off", 1)?, one("on", 1)?, one("on", 2)?])
+    };
+    let (near, far) = (start(false)?, start(true)?);
+    let mut text = "| command | clients | pipeline | replica | requests/s with `off` | `on` / `off` | own WAIT without a proxy / `off` | two replicas / one |\n|---|--:|--:|---|--:|--:|--:|--:|\n".to_owned();
     for (command, clients, depth, is_far) in ROWS {
-        let [off, on] = if is_far { &far } else { &near };
+        let [off, on, two] = if is_far { &far } else { &near };
         let (request, lines) = if command == "SET" {
             (format!("SET key:# {}", "x".repeat(64)), 1)
         } else {
@@ -160,6 +186,7 @@ pub(crate) fn measure(
         );
         let mut cases = vec![(0, off.proxy, &plain), (1, on.proxy, &plain)];
         cases.extend((command == "SET").then_some((2, off.primary, &waiting)));
+        cases.extend((command == "SET" && depth == 1).then_some((3, two.proxy, &plain)));
         let mut samples = Vec::new();
         for _ in 0..rounds {
             let rates = cases.iter().map(|(column, addr, pipeline)| {
@@ -172,17 +199,13 @@ pub(crate) fn measure(
             .context("no round")?
             .median
             * f64::from(u32::try_from(depth)?);
-        let [durable, own] = [1, 2].map(|column| {
-            let ratios =
-                Spread::of(samples.iter().filter_map(|it| Some(it.get(&column)? / it.get(&0)?)));
-            ratios
-                .map(|Spread { median, min, max }| format!("{median:.2} [{min:.2}-{max:.2}]"))
-                .unwrap_or_default()
+        let [durable, own, second] = [(1, 0), (2, 0), (3, 1)].map(|(column, base)| {
+            ratio_cell(samples.iter().filter_map(|it| Some(it.get(&column)? / it.get(&base)?)))
         });
         let place = if is_far { "1 ms away" } else { "local" };
         writeln!(
             text,
-            "| {command} | {clients} | {depth} | {place} | {base:.0} | {durable} | {own} |"
+            "| {command} | {clients} | {depth} | {place} | {base:.0} | {durable} | {own} | {second} |"
         )?;
         tell(text.lines().last().unwrap_or_default());
     }

@@ -110,3 +110,30 @@ impl Spread {
         Some(Self { median: f64::midpoint(lower, upper), min, max })
     }
 }
+
+/// The median of the ratios of some rounds with their range, and from six rounds on with its 95 % confidence interval. Empty
+/// without any.
+pub(crate) fn ratio_cell(ratios: impl IntoIterator<Item = f64>) -> String {
+    let mut sorted = Vec::from_iter(ratios);
+    sorted.sort_by(f64::total_cmp);
+    let Some(Spread { median, min, max }) = Spread::of(sorted.iter().copied()) else {
+        return String::new();
+    };
+    let interval = outside_interval(sorted.len())
+        .and_then(|count| Some((sorted.get(count)?, sorted.iter().nth_back(count)?)));
+    let interval =
+        interval.map(|(low, high)| format!(", 95 %: {low:.2}-{high:.2}")).unwrap_or_default();
+    format!("{median:.2} [{min:.2}-{max:.2}{interval}]")
+}
+
+/// How many of the smallest values, and of the largest, lie outside of that interval. Each value is below the true median with a
+/// chance of one half, whatever their distribution.
+fn outside_interval(values: usize) -> Option<usize> {
+    let (mut chance, mut sum) = (0.5_f64.powf(values as f64), 0.0);
+    let is_unlikely = |below: &usize| {
+        sum += chance;
+        chance *= (values - below) as f64 / (below + 1) as f64;
+        sum <= 0.025
+    };
+    (0..values / 2).take_while(is_unlikely).last()
+}

@@ -12,6 +12,7 @@ use std::fmt::Write as _;
 use anyhow::{Context, Result};
 
 use crate::client::Client;
+use crate::measure::ratio_cell;
 use crate::measure::{Spread, cpu_time};
 use crate::processes::Processes;
 use crate::programs::Programs;
@@ -202,9 +203,7 @@ fn table(results: &Results) -> Result<String> {
             let theirs = results.get(&other).filter(|_| other != (index, Keyway));
             let ratios =
                 ours.iter().zip(theirs.into_iter().flatten()).map(|(one, other)| one / other);
-            Spread::of(ratios).map_or_else(String::new, |Spread { median, min, max }| {
-                format!("{median:.2} [{min:.2}-{max:.2}]")
-            })
+            ratio_cell(ratios)
         });
         let cpu_us = significant(Spread::of(ours.iter().copied()).context("no round")?.median);
         let (Operation { title, pipeline, .. }, ratios) = (operation, ratios.join(" | "));

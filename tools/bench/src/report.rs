@@ -14,6 +14,7 @@ use crate::idle::{IDLE_CONNECTIONS, IdleSample};
 use crate::load::Sample;
 use crate::machine::Machine;
 use crate::measure::Spread;
+use crate::measure::ratio_cell;
 use crate::targets::TargetKind;
 use crate::workloads::{IDLE_BYTES_MAX, Workload};
 
@@ -122,19 +123,21 @@ impl Report {
     }
 
     fn write_ratios(&self, other: TargetKind, out: &mut String) -> fmt::Result {
-        let ratios = self
-            .loads
-            .iter()
-            .filter_map(|(workload, rounds)| Some((workload.title, cpu_ratio(rounds, other)?)));
+        let ratios = self.loads.iter().filter_map(|(workload, rounds)| {
+            let all = ratio_cell(ratios(rounds, other, |it| it.proxy_cpu_us));
+            (!all.is_empty()).then(|| {
+                (workload.title, all, ratio_cell(ratios(rounds, other, |it| it.user_cpu_us)))
+            })
+        });
         let ratios: Vec<_> = ratios.collect();
         if ratios.is_empty() {
             return Ok(());
         }
         writeln!(out, "## Proxy CPU per request, keyway / {other}\n")?;
-        writeln!(out, "| workload | ratio [min-max] |")?;
-        writeln!(out, "|---|--:|")?;
-        for (title, Spread { median, min, max }) in ratios {
-            writeln!(out, "| {title} | {median:.2} [{min:.2}-{max:.2}] |")?;
+        writeln!(out, "| workload | ratio [min-max] | in user mode |")?;
+        writeln!(out, "|---|--:|--:|")?;
+        for (title, all, user) in ratios {
+            writeln!(out, "| {title} | {all} | {user} |")?;
         }
         writeln!(out)
     }
@@ -215,8 +218,18 @@ pub(crate) fn significant(value: f64) -> String {
 
 /// Returns the CPU time per request of Keyway divided by that of another target, for each round.
 fn cpu_ratio(rounds: &Rounds<Sample>, other: TargetKind) -> Option<Spread> {
-    let ours = rounds.get(&TargetKind::Keyway)?;
-    let theirs = rounds.get(&other)?;
-    let pairs = ours.iter().zip(theirs);
-    Spread::of(pairs.filter_map(|(ours, theirs)| Some(ours.proxy_cpu_us? / theirs.proxy_cpu_us?)))
+    Spread::of(ratios(rounds, other, |it| it.proxy_cpu_us))
+}
+
+/// The same for any figure.
+fn ratios(
+    rounds: &Rounds<Sample>,
+    other: TargetKind,
+    figure: fn(&Sample) -> Option<f64>,
+) -> impl Iterator<Item = f64> {
+    let [ours, theirs] =
+        [TargetKind::Keyway, other].map(|kind| rounds.get(&kind).into_iter().flatten());
+    ours.zip(theirs).filter_map(move |(ours, theirs)| {
+        Some(figure(ours)? / figure(theirs).filter(|it| *it > 0.0)?)
+    })
 }

@@ -52,3 +52,13 @@ fn the_median_does_not_depend_on_the_order() {
     check(&[9.0, 1.0, 2.0], Some((2.0, 1.0, 9.0)));
     check(&[8.0, 1.0, 2.0, 4.0], Some((3.0, 1.0, 8.0)));
 }
+
+/// The ranks are those of the tables for the sign test.
+#[test]
+fn a_median_has_a_confidence_interval_from_six_rounds_on() {
+    let cell = |rounds: u32| ratio_cell((1..=rounds).rev().map(f64::from));
+    assert_eq!([cell(0), cell(5)], ["", "3.00 [1.00-5.00]"]);
+    assert_eq!(cell(6), "3.50 [1.00-6.00, 95 %: 1.00-6.00]");
+    assert_eq!(cell(21), "11.00 [1.00-21.00, 95 %: 6.00-16.00]");
+    assert_eq!(cell(31), "16.00 [1.00-31.00, 95 %: 10.00-22.00]");
+}
