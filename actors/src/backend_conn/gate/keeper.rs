@@ -1,0 +1,412 @@
+//! Runs the confirmations of a gate, one after the other. A gate can have several keepers, each with its own connections.
+//!
+//! Bounds: one connection to each server of the group, until the keeper has had no work for [`LONG_TIME`].
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::{join_all, try_join};
+use net::client::{info_field, within};
+use net::{ClientError, RedisClient};
+use routing::BackendAddr;
+use routing::durability::REFUSALS_FIELD;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::{Gate, Origin, Waiter};
+use crate::backend_conn::{BackendRole, ConnMode, Target, connect};
+use crate::server_state::in_sync::Confirmers;
+use crate::worker::{BufferGauge, Shared, Worker};
+
+/// The time limit if `backend_recv_timeout` is off, and the time after which an unused gate closes its connections.
+const LONG_TIME: Duration = Duration::from_secs(30);
+
+/// A replica that is behind is asked again at once for so many times, and then after pauses that grow up to [`PAUSE_MAX`].
+const EAGER_QUESTIONS: u32 = 4;
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+
+/// A place in a replication stream.
+#[derive(Clone, Debug)]
+struct Position {
+    id: String,
+    offset: u64,
+}
+
+impl Position {
+    /// From the INFO of a primary. One that was just made a replica keeps its position until it has reached its new primary,
+    /// unless it accepts writes, which its offset would not count.
+    fn of_primary(info: &str) -> Option<Self> {
+        let has = |name, value| info_field(info, name) == Some(value);
+        let is_unchanged =
+            has("master_link_down_since_seconds", "-1") && has("slave_read_only", "1");
+        (has("role", "master") || is_unchanged).then_some(())?;
+        let offset = info_field(info, "master_repl_offset")?.parse().ok()?;
+        Some(Self { id: info_field(info, "master_replid")?.to_owned(), offset })
+    }
+
+    /// Whether the server with this INFO has it. After a promotion, the id is its second one.
+    fn is_in(&self, info: &str) -> bool {
+        let end = |id, offset| {
+            info_field(info, id).filter(|id| *id == self.id)?;
+            info_field(info, offset)?.parse::<u64>().ok()
+        };
+        end("master_replid", "master_repl_offset") >= Some(self.offset)
+            || end("master_replid2", "second_repl_offset") > Some(self.offset)
+    }
+}
+
+fn is_linked(info: &str) -> bool {
+    info_field(info, "master_link_status") == Some("up")
+}
+
+/// Whether the statistics of a server have this count of refused commands.
+pub(super) fn has_refusals(stats: &str, count: u64) -> bool {
+    info_field(stats, REFUSALS_FIELD).and_then(|text| text.parse().ok()) == Some(count)
+}
+
+/// Opens a connection, and returns it with the run id of its server. The caller sets the time limit.
+pub(super) async fn identify(
+    addr: &BackendAddr,
+    shared: &Shared,
+) -> Result<(RedisClient, String), ClientError> {
+    let target = Target { addr: addr.clone(), role: BackendRole::Primary, mode: ConnMode::own(0) };
+    let (mut client, _) = connect::open(&target, shared).await?;
+    let info = client.info("server").await?;
+    Ok((client, info_field(&info, "run_id").unwrap_or_default().to_owned()))
+}
+
+/// A task of a gate.
+pub(super) struct Keeper {
+    worker: Rc<Worker>,
+    origin: Origin,
+    gate: Rc<Gate>,
+    /// Each with the run id of its server. One with an open question is not in here, so a confirmation can be dropped.
+    conns: RefCell<BTreeMap<BackendAddr, (RedisClient, String)>>,
+    /// What the current confirmation needs.
+    goal: RefCell<Option<Position>>,
+    /// The replicas for which it waits.
+    awaited: RefCell<Vec<BackendAddr>>,
+}
+
+impl Keeper {
+    pub(super) fn new(worker: Rc<Worker>, origin: Origin, gate: Rc<Gate>) -> Self {
+        let (conns, goal, awaited) = Default::default();
+        Self { worker, origin, gate, conns, goal, awaited }
+    }
+
+    pub(super) async fn run(self) {
+        let Self { worker, gate, .. } = &self;
+        let limit = Some(worker.settings.config.backend_recv_timeout)
+            .filter(|it| !it.is_zero())
+            .unwrap_or(LONG_TIME);
+        let has_waiters = || !gate.waiters.borrow().is_empty();
+        while timeout(LONG_TIME, gate.woken.notified()).await.is_ok() || has_waiters() {
+            // Without a turn, the keeper that ends last takes them.
+            while has_waiters() && gate.has_turn() {
+                // INVARIANT I-1: the goal is read after the replies have arrived.
+                self.goal.take();
+                self.awaited.borrow_mut().clear();
+                let busy_gates = &worker.shared.in_sync.busy_gates;
+                busy_gates.fetch_add(1, Ordering::Relaxed);
+                gate.busy.update(|count| count + 1);
+                settle(gate.waiters.take(), limit, self.confirm_with_lease(), |waiter, result| {
+                    self.finish(waiter, result);
+                })
+                .await;
+                gate.busy.update(|count| count - 1);
+                busy_gates.fetch_sub(1, Ordering::Relaxed);
+            }
+        }
+        gate.keepers.update(|count| count - 1);
+        if gate.keepers.get() == 0 {
+            worker.servers.gates.by_origin.borrow_mut().remove(&self.origin);
+        }
+    }
+
+    /// `None`: its time is over.
+    fn finish(&self, waiter: Waiter, result: Option<bool>) {
+        let Self { worker, gate, .. } = self;
+        if result.is_none()
+            && self.goal.borrow().is_some()
+            && let Some(replica) = self.awaited.borrow().first()
+        {
+            report_timeout(worker, &self.origin.0, replica);
+        }
+        worker.servers.gates.set_bytes(gate, gate.bytes.get() - waiter.counted_bytes());
+        let Waiter { since, bytes, finish } = waiter;
+        if bytes >= BufferGauge::STEP_BYTES {
+            worker.shared.buffered.change(bytes, 0);
+        }
+        let waited_us = since.elapsed().as_micros().try_into().unwrap_or(u64::MAX);
+        worker.counters.confirmations.record(waited_us, 1);
+        finish(result == Some(true));
+    }
+
+    /// Without a lease, the dashboard changes the sets without this proxy. It sends the current ones before the next lease.
+    async fn confirm_with_lease(&self) -> bool {
+        while self.confirm().await {
+            self.worker.clock.refresh();
+            if !self.worker.shared.lease.is_over(self.worker.clock.now_us()) {
+                return true;
+            }
+            self.awaited.take();
+            sleep(PAUSE_MAX).await;
+        }
+        false
+    }
+
+    /// Begins again whenever the sets change.
+    async fn confirm(&self) -> bool {
+        let shared = Arc::clone(&self.worker.shared);
+        let mut is_forming = false;
+        loop {
+            // ORDER: it gets every notification from now on, so no change after the next line is missed.
+            let changed = shared.in_sync.changed.notified();
+            let Some(group) = shared.in_sync.group_of(&self.origin.0) else {
+                return !shared.in_sync.is_on();
+            };
+            // A recovered product begins without sets. That says nothing about the process which has executed the writes.
+            is_forming = (self.origin.1.is_some() && group.run_ids.is_empty())
+                || (is_forming && group.refuses_writes);
+            tokio::select! {
+                biased;
+                () = changed => {}
+                result = self.confirm_in(&group), if !is_forming => return result.is_some(),
+            }
+        }
+    }
+
+    async fn confirm_in(&self, group: &Confirmers) -> Option<()> {
+        let (server, run_id) = self.origin.clone();
+        let has_successor =
+            self.goal.borrow().is_some() && group.run_ids.contains_key(&group.primary);
+        let has_restarted = run_id.is_some() && group.run_ids.get(&server) != run_id.as_ref();
+        if has_restarted || group.refuses_writes || !(group.primary == server || has_successor) {
+            return None;
+        }
+        let replicas = Vec::from_iter(group.run_ids.iter().filter(|(addr, _)| **addr != server));
+        if replicas.is_empty() {
+            return Some(());
+        }
+        let have_goal = self.ask_all(&replicas).await?;
+        // INVARIANT I-1.
+        for ((replica, id), has_goal) in replicas.into_iter().zip(have_goal) {
+            self.awaited.replace(vec![replica.clone()]);
+            if !has_goal {
+                self.wait_for(group, replica, id).await?;
+            }
+            // INVARIANT I-5: after the offset. If the count has grown, the replica leaves the set.
+            while let Some(expected) = group.refusals.get(replica)
+                && !self
+                    .info(replica, Some(id), "stats")
+                    .await
+                    .is_ok_and(|stats| has_refusals(&stats, *expected))
+            {
+                sleep(PAUSE_MAX).await;
+            }
+        }
+        Some(())
+    }
+
+    /// Asks all replicas at the same time whether they have the goal. `None`: there is no goal.
+    async fn ask_all(&self, replicas: &[(&BackendAddr, &Arc<str>)]) -> Option<Vec<bool>> {
+        let pace = &self.gate.pace;
+        let is_early = pace.asks_early();
+        if !is_early {
+            self.goal().await?;
+        }
+        self.awaited.replace(replicas.iter().map(|(addr, _)| (*addr).clone()).collect());
+        let ask = async |(replica, id): &(&BackendAddr, &Arc<str>)| {
+            let begun = Instant::now();
+            let info = self.info(replica, Some(id), "replication").await.ok()?;
+            self.awaited.borrow_mut().retain(|other| other != *replica);
+            Some((info, begun.elapsed()))
+        };
+        let goal = async { self.goal().await.ok_or(()) };
+        let (goal, answers) =
+            try_join(goal, join_all(replicas.iter().map(ask)).map(Ok)).await.ok()?;
+        let have_goal = Vec::from_iter(
+            answers.iter().map(|it| it.as_ref().is_some_and(|(info, _)| goal.is_in(info))),
+        );
+        pace.note(
+            answers.iter().flatten().map(|(_, time)| *time).max(),
+            is_early && have_goal.contains(&false),
+        );
+        Some(have_goal)
+    }
+
+    /// Asks a replica until it has the goal. `None`: it will never have it.
+    async fn wait_for(
+        &self,
+        group: &Confirmers,
+        replica: &BackendAddr,
+        id: &Arc<str>,
+    ) -> Option<()> {
+        let (mut goal, begun) = (self.goal().await?, Instant::now());
+        for count in 1.. {
+            match self.info(replica, Some(id), "replication").await {
+                Ok(info) if goal.is_in(&info) => break,
+                Ok(_) if count < EAGER_QUESTIONS => {}
+                Ok(info) if !is_linked(&info) && self.is_lost(group, &goal).await => return None,
+                Ok(info) if info_field(&info, "master_replid") != Some(&goal.id) => {
+                    goal = self.renewed(&goal).await.unwrap_or(goal);
+                    sleep(PAUSE_MAX).await;
+                }
+                Ok(_) => {
+                    sleep((begun.elapsed() / 4).clamp(Duration::from_millis(1), PAUSE_MAX)).await;
+                }
+                Err(_) => sleep(PAUSE_MAX).await,
+            }
+        }
+        Some(())
+    }
+
+    async fn goal(&self) -> Option<Position> {
+        let (server, run_id) = self.origin.clone();
+        while self.goal.borrow().is_none() {
+            let was_open = self.conns.borrow().contains_key(&server);
+            match self.info(&server, run_id.as_ref(), "replication").await {
+                Ok(info) => drop(self.goal.replace(Some(Position::of_primary(&info)?))),
+                Err(error) if connect::is_script_running(&error) => sleep(PAUSE_MAX).await,
+                // A server may be slow, or close idle connections.
+                Err(error) if was_open || matches!(error, ClientError::Timeout(_)) => {}
+                Err(_) => break,
+            }
+        }
+        self.goal.borrow().clone()
+    }
+
+    /// Whether the server has ended, and no replica has a goal or can still receive it.
+    async fn is_lost(&self, group: &Confirmers, goal: &Position) -> bool {
+        let (server, run_id) = self.origin.clone();
+        match self.info(&server, run_id.as_ref(), "replication").await {
+            Err(error) if error.is_connection_refused() => {}
+            _ => return false,
+        }
+        for (replica, id) in group.run_ids.iter().filter(|(addr, _)| **addr != server) {
+            let info = self.info(replica, Some(id), "replication").await;
+            if !info.is_ok_and(|info| !is_linked(&info) && !goal.is_in(&info)) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// The position of the server, if it has continued after a goal with a new id. A replica that has loaded a snapshot since
+    /// does not report the old id.
+    async fn renewed(&self, goal: &Position) -> Option<Position> {
+        let (server, run_id) = self.origin.clone();
+        let info = self.info(&server, run_id.as_ref(), "replication").await.ok()?;
+        Position::of_primary(&info).filter(|current| current.id != goal.id && goal.is_in(&info))
+    }
+
+    /// A section of INFO, from a server that must have this run id.
+    async fn info(
+        &self,
+        addr: &BackendAddr,
+        expected: Option<&Arc<str>>,
+        section: &str,
+    ) -> Result<String, ClientError> {
+        within(self.worker.settings.config.backend_connect_timeout, async {
+            let open = self.conns.borrow_mut().remove(addr);
+            let (mut client, run_id) = match open {
+                Some(conn) => conn,
+                None => identify(addr, &self.worker.shared).await?,
+            };
+            if expected.is_some_and(|id| **id != run_id) {
+                return Err(ClientError::Restarted);
+            }
+            let info = client.info(section).await?;
+            self.conns.borrow_mut().insert(addr.clone(), (client, run_id));
+            Ok(info)
+        })
+        .await
+    }
+}
+
+/// Finishes each waiter with the result of a confirmation, or with `None` at its own deadline.
+///
+/// The confirmation continues when a waiter expires. A new one would only have the time until the next deadline, which under
+/// load is too short for a healthy replica.
+async fn settle(
+    waiters: Vec<Waiter>,
+    limit: Duration,
+    confirmation: impl Future<Output = bool>,
+    mut finish: impl FnMut(Waiter, Option<bool>),
+) {
+    let (mut confirmation, mut result) = (pin!(confirmation), None);
+    for waiter in waiters {
+        if result.is_none() {
+            result = timeout_at(waiter.since + limit, &mut confirmation).await.ok();
+        }
+        finish(waiter, result);
+    }
+}
+
+/// The dashboard may reach a replica that this proxy does not reach.
+fn report_timeout(worker: &Worker, server: &BackendAddr, replica: &BackendAddr) {
+    worker.shared.refusals.note(
+        server.to_string(),
+        format!("the replica {replica} does not confirm writes to this proxy"),
+        worker.clock.now_ms(),
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::Notify;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_confirmation_continues_when_its_oldest_waiters_expire() {
+        let ms = Duration::from_millis;
+        let waiters = [0, 10, 20, 30].map(|it| Waiter {
+            since: Instant::now() + ms(it),
+            bytes: 0,
+            finish: Box::new(drop),
+        });
+        let recovered = Notify::new();
+        let confirmation = async {
+            recovered.notified().await;
+            true
+        };
+        let mut results = Vec::new();
+        settle(waiters.into(), ms(100), confirmation, |_, result| {
+            results.push(result);
+            if results.len() == 2 {
+                recovered.notify_one();
+            }
+        })
+        .await;
+        assert_eq!(results, [None, None, Some(true), Some(true)]);
+    }
+
+    #[test]
+    fn offsets_only_count_within_one_history() {
+        let info = "role:slave\r\nmaster_replid:b\r\nmaster_replid2:a\r\nmaster_repl_offset:90\r\nsecond_repl_offset:51\r\n";
+        for (id, offset, is_in) in
+            [("b", 90, true), ("b", 91, false), ("a", 50, true), ("a", 51, false), ("c", 0, false)]
+        {
+            assert_eq!(Position { id: id.into(), offset }.is_in(info), is_in, "{id} {offset}");
+        }
+        assert!(Position::of_primary(info).is_none());
+    }
+
+    #[test]
+    fn a_demoted_primary_has_its_position_until_it_follows_or_accepts_writes() {
+        for (down_since, is_read_only, has_position) in
+            [(-1, 1, true), (0, 1, false), (-1, 0, false)]
+        {
+            let info = format!(
+                "role:slave\r\nmaster_link_down_since_seconds:{down_since}\r\nslave_read_only:{is_read_only}\r\nmaster_replid:a\r\nmaster_repl_offset:90\r\n"
+            );
+            assert_eq!(Position::of_primary(&info).is_some(), has_position, "{info}");
+        }
+    }
+}
