@@ -392,9 +392,14 @@ impl Queue {
             reason = reason.or(Some(Reason::Transaction));
         }
         self.requests.extend_from_slice(frame);
+        self.end_request();
+        Ok(reason)
+    }
+
+    /// Counts the request at the end of `requests`.
+    pub(super) fn end_request(&mut self) {
         self.ends.push(self.requests.len());
         self.requests_len += 1;
-        Ok(reason)
     }
 
     /// Decides who executes a command for which the proxy has its own function.

@@ -124,7 +124,8 @@ impl Blocking {
             let is_null = matches!(&answer.reply[..], b"*-1\r\n" | b"$-1\r\n" | b"_\r\n");
             if is_final || !is_null || !answer.may_be_early {
                 return match is_converting {
-                    true => converted(&answer.reply, self.request.shape).map(Some),
+                    true => converted(&answer.reply, self.request.shape(self.servers.worker()))
+                        .map(Some),
                     false => Ok(Some(answer.reply)),
                 };
             }

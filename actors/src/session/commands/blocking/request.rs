@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use command::{Access, ReplyShape};
 use resp::value::Value;
+use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use crate::servers::{RequestKeys, Servers};
 use crate::session::commands::Call;
+use crate::worker::Worker;
 
 /// The shortest time limit. Zero means no limit, and Redis 7.0 rounds 0.001 down to it.
 const LIMIT_MS_MIN: u128 = 2;
@@ -42,8 +44,6 @@ pub(super) struct Request {
     args: Vec<Box<[u8]>>,
     pub(super) keys: RequestKeys,
     pub(super) is_write: bool,
-    /// The shape of its reply, for servers without RESP3.
-    pub(super) shape: &'static ReplyShape,
     /// The index of the time limit.
     limit_index: usize,
     unit: Unit,
@@ -83,7 +83,6 @@ impl Request {
             args,
             keys: keys.into_iter().collect(),
             is_write: call.command.effect().is_write(),
-            shape: commands.reply_shape(call.args),
             limit_index,
             unit,
             has_valid_limit: limit.is_some(),
@@ -123,6 +122,13 @@ impl Request {
         }
     }
 
+    /// The shape of its reply, for servers without RESP3.
+    pub(super) fn shape(&self, worker: &Worker) -> &'static ReplyShape {
+        let shape =
+            worker.with_args(&self.encoded(false, None), |args| worker.commands.reply_shape(args));
+        shape.unwrap_or(&ReplyShape::Same)
+    }
+
     /// Whether a repetition misses nothing.
     pub(super) fn is_repeatable(&self) -> bool {
         self.relative_ids.iter().all(|id| id.last.is_some())
@@ -135,7 +141,6 @@ impl Request {
 
     /// The encoded request. `is_repeated`: with the remaining time. `limit_max`: with at most this time.
     pub(super) fn encoded(&self, is_repeated: bool, limit_max: Option<Duration>) -> Vec<u8> {
-        let mut words: Vec<&[u8]> = self.args.iter().map(|arg| &**arg).collect();
         let remaining = self.deadline.map(|end| end.saturating_duration_since(Instant::now()));
         let remaining = match (remaining, limit_max) {
             (Some(remaining), Some(max)) => Some(remaining.min(max)),
@@ -143,6 +148,7 @@ impl Request {
             (remaining, _) => remaining.filter(|_| is_repeated),
         };
         let remaining = remaining.map(|remaining| self.unit.format(remaining));
+        let mut words: SmallVec<[&[u8]; 8]> = self.args.iter().map(|arg| &**arg).collect();
         if let (Some(word), Some(remaining)) = (words.get_mut(self.limit_index), &remaining) {
             *word = remaining.as_bytes();
         }

@@ -13,8 +13,7 @@ use crate::session::transaction::{Queue, Watched};
 pub(in crate::session::commands) fn script(call: &mut Call<'_>) {
     let (commands, mut queue) = (&call.worker.commands, Queue::default());
     resp::encode::request(&mut queue.requests, &call.args.iter().collect::<Vec<_>>());
-    queue.requests_len = 1;
-    let shapes = [commands.reply_shape(call.args)];
+    queue.end_request();
     queue.scripts.extend(
         call.args.get(1).filter(|_| call.command.name().starts_with("evalsha")).map(Box::from),
     );
@@ -29,11 +28,12 @@ pub(in crate::session::commands) fn script(call: &mut Call<'_>) {
         let mut encoded = Vec::new();
         let written = match execute_on_node(&servers, Watched::Nothing, &queue).await {
             Ok(Outcome::Executed { answer, is_converting }) => {
-                let shapes = if is_converting { &shapes[..] } else { &[] };
+                let shapes =
+                    if is_converting { queue.shapes(servers.worker()) } else { Vec::new() };
                 let changes = Changes {
                     locals: Vec::new(),
                     receivers: Vec::new(),
-                    shapes,
+                    shapes: &shapes,
                     compressed: (None, &[]),
                 };
                 insert_locals(&mut encoded, &answer, changes).await
