@@ -3,6 +3,7 @@
 pub mod client_error;
 pub(crate) mod conn_mode;
 pub(crate) mod expected_reply;
+pub(crate) mod level;
 pub mod reply;
 pub(crate) mod request;
 pub(crate) mod request_keys;

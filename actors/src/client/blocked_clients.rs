@@ -5,7 +5,7 @@
 //!
 //! Bounds: one entry per client.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
@@ -36,7 +36,7 @@ struct Entry {
     is_blocked: bool,
 }
 
-type Entries = HashMap<u64, Entry>;
+type Entries = BTreeMap<u64, Entry>;
 
 /// See the module.
 #[derive(Clone, Debug, Default)]

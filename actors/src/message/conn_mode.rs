@@ -11,7 +11,7 @@ pub(crate) type TrackingId = NonZeroU32;
 
 /// The state that all requests of a connection share. Clients share a connection if they have
 /// selected the same.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnMode {
     /// The selected database.
     pub database: u16,

@@ -11,12 +11,12 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use actix::prelude::*;
 use routing::{BackendAddr, SlotId};
-use tokio::sync::watch;
 
 use super::routes::SlotRoute;
 use super::{RouterActor, take_batches};
 use crate::backend_conn::fence::FenceToken;
 use crate::message::client_error::RequestFailure;
+use crate::message::level::Level;
 
 /// Reserves the server of some slots; slot 0 if there are none. Refused with `SlotHeld` while one of them is held.
 #[derive(Message)]
@@ -53,9 +53,18 @@ pub(crate) struct Reservation {
 struct Shared {
     slots: Vec<SlotId>,
     server: BackendAddr,
-    recall: watch::Sender<Recall>,
+    recall: Arc<Level<Recall>>,
     /// Dropped with the last reference.
     tokens: Mutex<Vec<FenceToken>>,
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        // Without a wait, its task need not run again.
+        if Arc::strong_count(&self.recall) > 1 {
+            self.recall.finish();
+        }
+    }
 }
 
 /// All reservations of a router.
@@ -94,8 +103,8 @@ impl Reservation {
 
     /// Waits until the holder must do at least this. Returns false if the reservation was dropped before.
     pub(crate) fn recalled(&self, at_least: Recall) -> impl Future<Output = bool> + use<> {
-        let mut recall = self.shared.recall.subscribe();
-        async move { recall.wait_for(|recall| *recall >= at_least).await.is_ok() }
+        let recall = Arc::clone(&self.shared.recall);
+        async move { recall.reached(at_least).await }
     }
 }
 
@@ -105,7 +114,7 @@ impl Reservations {
             self.list.retain(|shared| shared.strong_count() > 0);
             self.len_max = 16 + 2 * self.list.len();
         }
-        let (recall, tokens) = (watch::Sender::new(Recall::None), Mutex::default());
+        let (recall, tokens) = Default::default();
         let shared = Arc::new(Shared { slots, server, recall, tokens });
         self.list.push(Arc::downgrade(&shared));
         shared
@@ -123,25 +132,25 @@ impl Reservations {
             let mut tokens = shared.tokens.lock().unwrap_or_else(PoisonError::into_inner);
             tokens.push(token.clone());
             drop(tokens);
-            shared.recall.send_replace(Recall::Finish);
+            shared.recall.raise(Recall::Finish);
         }
     }
 
     /// Ends the reservations that have been recalled; with `only`, those of these servers.
     pub(super) fn cut_off(&self, only: Option<&[BackendAddr]>) {
         let is_cut = |shared: &Arc<Shared>| {
-            *shared.recall.borrow() != Recall::None
+            shared.recall.get() != Recall::None
                 && only.is_none_or(|only| only.contains(&shared.server))
         };
         for shared in self.living().filter(is_cut) {
-            shared.recall.send_replace(Recall::Drop);
+            shared.recall.raise(Recall::Drop);
         }
     }
 
     /// Ends all reservations.
     pub(super) fn end_all(&self) {
         for shared in self.living() {
-            shared.recall.send_replace(Recall::Drop);
+            shared.recall.raise(Recall::Drop);
         }
     }
 }

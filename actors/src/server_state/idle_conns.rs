@@ -3,8 +3,7 @@
 //! Bounds: [`IDLE_MAX`] connections per server and mode, for [`IDLE_TIMEOUT`].
 
 use std::cell::RefCell;
-use std::collections::HashMap;
-use std::hash::{BuildHasherDefault, DefaultHasher};
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use net::RedisClient;
@@ -24,8 +23,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A server, and the database and the protocol version of the connection.
 pub(crate) type ConnKey = (BackendAddr, ConnMode);
 
-/// With this hasher, they are closed in the same order in each run of a simulation.
-type ConnsByKey = HashMap<ConnKey, Vec<(Instant, OpenConn)>, BuildHasherDefault<DefaultHasher>>;
+/// They are closed in the same order in each run of a simulation.
+type ConnsByKey = BTreeMap<ConnKey, Vec<(Instant, OpenConn)>>;
 
 /// The idle connections of a worker.
 #[derive(Debug, Default)]

@@ -142,8 +142,9 @@ impl DedicatedConn {
     pub(crate) async fn send(&mut self, requests: &[u8]) -> Result<(), ClientError> {
         let dropped = self.reservation.recalled(Recall::Drop);
         tokio::select! {
-            sent = self.conn.client.send(requests) => sent,
+            biased;
             _ = dropped => Err(ClientError::Closed),
+            sent = self.conn.client.send(requests) => sent,
         }
     }
 
@@ -399,6 +400,9 @@ impl Shared {
 
 /// Whether a reply shows that the server is a replica. The error of a script is within the reply to EXEC.
 fn is_of_replica(reply: &[u8]) -> bool {
+    if memchr::memchr(b'-', reply).is_none() {
+        return false;
+    }
     reply.starts_with(DedicatedConn::READ_ONLY)
         || reply.starts_with(DedicatedConn::DEMOTED)
         || reply.strip_prefix(DISCARDED).is_some_and(|error| error.starts_with(b"READONLY "))

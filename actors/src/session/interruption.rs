@@ -13,7 +13,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use tokio::sync::watch;
+use crate::message::level::Level;
 
 /// Why a command is interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,7 +29,7 @@ pub(super) enum Cause {
 /// Shared by a session and its last blocking command.
 #[derive(Default)]
 pub(super) struct Interruption {
-    cause: watch::Sender<Option<Cause>>,
+    cause: Level<Option<Cause>>,
     withdrawn: Cell<Option<Vec<u8>>>,
 }
 
@@ -41,12 +41,12 @@ impl Interruption {
 
     /// Interrupts the command.
     pub(super) fn request(&self, cause: Cause) {
-        self.cause.send_modify(|current| *current = Some(cause).max(*current));
+        self.cause.raise(Some(cause));
     }
 
     /// Waits for an interruption with this cause or a later one.
     pub(super) async fn requested(&self, at_least: Cause) {
-        let _ = self.cause.subscribe().wait_for(|cause| *cause >= Some(at_least)).await;
+        self.cause.reached(Some(at_least)).await;
     }
 
     /// Stores the encoded request, which has had no effect.

@@ -126,7 +126,7 @@ impl Policy {
 }
 
 /// The version of RESP that a client uses.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Protocol {
     /// The default of new connections.
     #[default]

@@ -104,6 +104,8 @@ pub fn bulk_header(out: &mut Vec<u8>, len: usize) {
 
 /// Appends a request: an array of bulk strings that starts with the name of the command.
 pub fn request(out: &mut Vec<u8>, args: &[&[u8]]) {
+    // Most headers are shorter.
+    out.reserve(args.iter().map(|arg| arg.len() + 8).sum::<usize>() + 8);
     array_header(out, args.len());
     for arg in args {
         bulk(out, arg);
