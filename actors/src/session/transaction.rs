@@ -9,23 +9,27 @@
 
 pub(super) mod busy;
 pub(super) mod executor;
+mod places;
 mod watched;
 
 use command::{
     AllServersCommand, Args, Command, CommandId, CommandTable, Effect, LocalCommand,
-    OperatorCommand, Plan, Planned, PubSubCommand, ReadValues, Rejection, ReplyShape,
-    TrackingCommand, TransactionCommand,
+    OperatorCommand, Plan, Planned, ReadValues, Rejection, ReplyShape,
 };
 use resp::value::Value;
 use routing::SlotId;
 use routing::placement::KeySlots;
 
 use crate::auth::grants::ScriptUser;
-use crate::auth::secret_parameters::{may_get_secret, sets_password};
+use crate::auth::secret_parameters::sets_password;
 use crate::servers::RequestKeys;
 use crate::stats::readiness::Reason;
 use crate::subscribers::topic::Topic;
-use crate::worker::{Thresholds, Worker};
+use crate::worker::Worker;
+use places::{
+    changes_connection, database, is_config, is_found_later, is_immediate, is_sleep,
+    is_step_of_proxy, needs_proxy,
+};
 pub(super) use watched::{Watched, WatchedKeys};
 
 /// Why a request cannot be queued.
@@ -36,6 +40,9 @@ pub(super) enum QueueError {
     /// It is not possible in a transaction of this proxy.
     Text(&'static str),
 }
+
+/// Room for the requests of most transactions.
+const FIRST_BYTES: usize = 256;
 
 const SEVERAL_SERVERS: &str = "ERR this command concerns all servers, so it cannot be part of a \
                                transaction";
@@ -236,85 +243,6 @@ impl Transaction {
     }
 }
 
-/// Whether a request is executed at once, even if a transaction is open.
-fn is_immediate(planned: &Planned<'_>) -> bool {
-    use TransactionCommand::{Discard, Exec, Multi, Watch};
-    matches!(
-        planned.plan,
-        Plan::Local(
-            LocalCommand::Transaction(Multi | Exec | Discard | Watch)
-                | LocalCommand::Quit
-                | LocalCommand::Reset
-        )
-    )
-}
-
-/// Whether the proxy answers a queued command itself. SCAN because its cursor is that of the proxy.
-fn is_step_of_proxy(local: LocalCommand) -> bool {
-    !local.runs_alone()
-        || matches!(
-            local,
-            LocalCommand::HotKeys
-                | LocalCommand::ConfigGet
-                | LocalCommand::ConfigCompare
-                | LocalCommand::AllServers(AllServersCommand::Scan)
-        )
-}
-
-/// Whether a command changes the connection of the client.
-fn changes_connection(local: LocalCommand) -> bool {
-    use PubSubCommand::{Subscribe, Unsubscribe};
-    matches!(
-        local,
-        LocalCommand::Hello
-            | LocalCommand::Auth
-            | LocalCommand::Monitor
-            | LocalCommand::Tracking(TrackingCommand::Change)
-            | LocalCommand::PubSub(Subscribe(_) | Unsubscribe(_))
-            | LocalCommand::Operator(OperatorCommand::Replicate)
-    )
-}
-
-/// Whether a command for operators concerns the state of the proxy or passwords, so that the only server cannot
-/// answer it alone.
-fn needs_proxy(command: OperatorCommand, args: &Args<'_>) -> bool {
-    match command {
-        OperatorCommand::AclLog => true,
-        OperatorCommand::ConfigGet => {
-            may_get_secret(args) || args.iter().skip(2).any(Thresholds::matches)
-        }
-        OperatorCommand::ConfigSet => args.iter().skip(2).step_by(2).any(Thresholds::matches),
-        _ => false,
-    }
-}
-
-fn is_config(command: OperatorCommand) -> bool {
-    matches!(command, OperatorCommand::ConfigGet | OperatorCommand::ConfigSet)
-}
-
-/// Whether it is DEBUG SLEEP. In a transaction, it pauses the server of the transaction, not all servers.
-fn is_sleep(args: &Args<'_>) -> bool {
-    args.get(1).is_some_and(|subcommand| subcommand.eq_ignore_ascii_case(b"sleep"))
-}
-
-/// Whether Redis queues the request, and returns this error when the transaction runs.
-fn is_found_later(rejection: &Rejection, args: &Args<'_>) -> bool {
-    match rejection {
-        Rejection::ClusterDisabled => true,
-        // A key without a value.
-        Rejection::WrongArity { command } => &**command == "mset" && args.len() > 2,
-        _ => false,
-    }
-}
-
-/// The argument of SELECT, if there is such a database. Otherwise the proxy answers the request.
-fn database(args: &Args<'_>, databases: usize) -> Option<u16> {
-    let text = std::str::from_utf8(args.get(1)?).ok()?;
-    let index: u16 = text.parse().ok()?;
-    // A server refuses a sign and leading zeros.
-    (usize::from(index) < databases && index.to_string() == text).then_some(index)
-}
-
 /// What a transaction may contain.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct QueueLimits<'p> {
@@ -391,6 +319,7 @@ impl Queue {
             }
             reason = reason.or(Some(Reason::Transaction));
         }
+        self.requests.reserve(frame.len().max(FIRST_BYTES.saturating_sub(self.requests.len())));
         self.requests.extend_from_slice(frame);
         self.end_request();
         Ok(reason)

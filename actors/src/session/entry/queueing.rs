@@ -120,7 +120,7 @@ fn queue(
     }
     let has_remedy = session.worker.can_place_keys();
     session.reply(ticket, |reply| match queued {
-        Ok(_) => reply.simple_string("QUEUED"),
+        Ok(_) => reply.buffer().extend_from_slice(QUEUED),
         Err(QueueError::Text(text)) => reply.error(text),
         Err(QueueError::Rejected(Rejection::CrossSlot)) if has_remedy => {
             reply.error(text::CROSS_SLOT);
