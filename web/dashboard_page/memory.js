@@ -8,7 +8,7 @@ import { fixed, moment, part, withCode } from "./texts.js";
  * @typedef {{ name: string, depth: number, keys: number, bytes: number }} Part
  * @typedef {{ name: string, group: number, database: number, type: string, bytes: number, ttl_ms: ?number }} LargeKey
  * @typedef {{ keys: number, bytes: number, largest: LargeKey[], prefixes: Part[], types: Part[], deadlines: Part[] }} Usage
- * @typedef {{ id: number, keys_read: number, keys: number, is_complete: boolean, error: ?string }} MeasuredGroup
+ * @typedef {{ id: number, keys_read: number, keys: number, larger_dataset: ?number, is_complete: boolean, error: ?string }} MeasuredGroup
  * @typedef {{ started_ms: number, is_running: boolean, groups: MeasuredGroup[], hidden_because: ?string, usage: Usage }} Report
  * @typedef {(path: string, order?: object) => Promise<unknown>} Request
  */
@@ -88,6 +88,8 @@ function stateOf({ started_ms: started, is_running: isRunning, hidden_because: r
   return [
     `${numbers.count(usage.keys)} keys use ${numbers.bytes(usage.bytes)}, measured from `, moment(started / 1000), ".",
     groups.every((group) => group.is_complete) ? "" : estimate,
+    ...groups.filter((group) => group.larger_dataset).slice(0, 3).map(({ id, larger_dataset: bytes }) =>
+      ` Group ${id} has ${numbers.bytes(bytes)} of data: keys with a few large elements are underestimated.`),
     ...withCode(reason ? ` Names are replaced, because ${reason}.` : ""),
     ...groups.filter(({ error }) => error).slice(0, 3).map(({ id, error }) => part("span", "failure", ...withCode(`Group ${id} could not be read: ${error}.`))),
   ];

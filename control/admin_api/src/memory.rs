@@ -36,6 +36,8 @@ pub struct MeasuredGroup {
     pub keys: u64,
     /// Their memory.
     pub bytes: u64,
+    /// The `used_memory_dataset` of the server, if that is much more than the sum of all its keys.
+    pub larger_dataset: Option<u64>,
     /// All keys were read, so these are no estimates.
     pub is_complete: bool,
     /// Why none of its servers could be read to the end.

@@ -18,8 +18,17 @@ use tokio::time::{Instant, sleep};
 pub use self::tally::Tally;
 use crate::rate_limiter::RateLimiter;
 use crate::request::TransferContext;
-use crate::scan::{Scan, sizes};
+use crate::scan::Scan;
 use crate::server::{Questions, ServerConn, ServerError};
+
+/// The questions about each key.
+const COMMANDS: [&[u8]; 3] = [b"MEMORY", b"TYPE", b"PTTL"];
+
+/// The elements of a key that a server looks at. Its default of five misses uneven ones, and all of them would block it.
+const SAMPLES: &[u8] = b"100";
+
+/// The first batches read so much of a smaller database that its keys are no sample of all.
+const SMALL_DATABASE_KEYS: u64 = 10_000;
 
 /// What the measurements of several servers share.
 pub struct KeyMeter {
@@ -46,6 +55,8 @@ impl KeyMeter {
         tally.borrow_mut().restart(databases.iter().map(|it| it.keys).fold(0, u64::saturating_add));
         let mut scans =
             Vec::from_iter(databases.iter().map(|it| (it, Scan::new(&self.context.placement))));
+        let small_below =
+            databases.iter().map(|it| it.keys).max().unwrap_or(0).min(SMALL_DATABASE_KEYS);
         let mut rate = RateLimiter::new(self.keys_per_second, 0);
         // All databases advance together, so that an estimate has its share of each.
         while let Some((database, scan)) = scans
@@ -60,7 +71,7 @@ impl KeyMeter {
             let keys = scan.next_keys(&mut conn).await?;
             // An empty batch is work for the server, too.
             rate.moved(keys.len().max(100) as u64, 0, begun);
-            add(&mut conn, &keys, tally).await?;
+            add(&mut conn, &keys, tally, database.keys < small_below).await?;
         }
         tally.borrow_mut().complete();
         Ok(())
@@ -71,31 +82,28 @@ async fn add(
     conn: &mut ServerConn,
     keys: &[Vec<u8>],
     tally: &RefCell<Tally>,
+    is_small: bool,
 ) -> Result<(), ServerError> {
-    let sizes = sizes(conn, keys).await?;
-    let mut questions = Questions::new("TYPE");
+    let mut questions = Questions::new("MEMORY USAGE");
     for key in keys {
+        questions.push(&[b"MEMORY", b"USAGE", key, b"SAMPLES", SAMPLES]);
         questions.push(&[b"TYPE", key]);
         questions.push(&[b"PTTL", key]);
     }
     let answers = conn.ask_all(&questions).await?;
     let mut tally = tally.borrow_mut();
-    for ((key, bytes), answers) in keys.iter().zip(sizes).zip(answers.chunks(2)) {
-        let (kind, ttl) = match answers {
-            [kind, Value::Integer(ttl)] if kind.as_error().is_none() => {
-                (kind.as_str().unwrap_or_default(), *ttl)
-            }
-            _ => {
-                return Err(conn.refused(
-                    &[b"TYPE"],
-                    answers.iter().find_map(Value::as_error).unwrap_or_default(),
-                ));
-            }
-        };
-        // It may have been deleted meanwhile.
-        if let Some(bytes) = bytes.filter(|_| kind != "none" && ttl != -2) {
-            let (database, ttl_ms) = (conn.database(), u64::try_from(ttl).ok());
-            tally.add(key, kind, &LargeKey { database, bytes, ttl_ms, ..LargeKey::default() });
+    for (key, answers) in keys.iter().zip(answers.chunks(COMMANDS.len())) {
+        if let Some((command, reply)) =
+            COMMANDS.iter().zip(answers).find_map(|(command, it)| Some((command, it.as_error()?)))
+        {
+            return Err(conn.refused(&[command], reply));
+        }
+        // Otherwise it has been deleted meanwhile.
+        if let [Value::Integer(bytes @ 0..), kind, Value::Integer(ttl @ -1..)] = answers {
+            let (database, bytes, ttl_ms) =
+                (conn.database(), bytes.unsigned_abs(), u64::try_from(*ttl).ok());
+            let facts = LargeKey { database, bytes, ttl_ms, ..LargeKey::default() };
+            tally.add(key, kind.as_str().unwrap_or_default(), &facts, is_small);
         }
     }
     Ok(())

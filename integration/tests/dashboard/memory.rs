@@ -20,7 +20,7 @@ fn last(scene: &Scene, query: &str) -> Value {
 
 /// The sum of MEMORY USAGE for all keys of the first database.
 fn bytes_of(server: &RedisServer) -> i64 {
-    let sum = "local sum = 0 for _, key in ipairs(redis.call('KEYS', '*')) do sum = sum + redis.call('MEMORY', 'USAGE', key) end return sum";
+    let sum = "local sum = 0 for _, key in ipairs(redis.call('KEYS', '*')) do sum = sum + redis.call('MEMORY', 'USAGE', key, 'SAMPLES', 100) end return sum";
     let Reply::Number(bytes) = Reply::read(&server.client().command(&["EVAL", sum, "0"])) else {
         panic!("no sum")
     };
@@ -39,7 +39,9 @@ fn replicas_are_measured_and_a_lost_group_makes_the_result_incomplete() {
     let replica = scene.servers[2].addr().to_string();
     scene.dashboard.expect(&json!({"order": "add_replica", "group": 1, "addr": replica}));
     scene.dashboard.wait_product("the replica has the keys", DEADLINE, |it| {
-        it["groups"][0]["servers"][1]["lag"] == 0 && it["groups"][0]["servers"][1]["keys"] == 3001
+        it["proxies"][0]["is_online"] == true
+            && it["groups"][0]["servers"][1]["lag"] == 0
+            && it["groups"][0]["servers"][1]["keys"] == 3001
     });
     assert_eq!(last(&scene, ""), Value::Null);
     let scans = scene.servers[0].calls("scan");
@@ -60,7 +62,7 @@ fn replicas_are_measured_and_a_lost_group_makes_the_result_incomplete() {
     );
     assert_eq!(last(&scene, "?group=2")["usage"]["largest"][0]["database"], 3);
 
-    scene.servers[2].client().command(&["ACL", "SETUSER", "default", "-scan"]);
+    scene.servers[2].client().command(&["ACL", "SETUSER", "default", "-memory"]);
     scene.servers[1].kill();
     let error = admin(&scene.dashboard, scene.dir.path(), "keys usage").unwrap_err();
     assert!(error.contains("group 2 could not be read"), "{error}");
@@ -102,9 +104,26 @@ fn a_slow_measurement_has_an_estimate_and_follows_key_names() {
 }
 
 #[test]
+fn a_sum_far_below_the_data_of_a_server_is_reported() {
+    let scene = Scene::start(1, 1, 1);
+    let uneven = "for id = 1, 300 do redis.call('RPUSH', 'log', string.rep('x', id < 290 and 9000 or 3000000)) end";
+    let mut server = RedisServer::options().redis7().start();
+    server.configure("list-max-ziplist-size", "1");
+    scene.dashboard.add_servers(&[server.addr()]);
+    server.client().command(&["EVAL", uneven, "0"]);
+    wait_until("the remark", DEADLINE, || {
+        let text = admin(&scene.dashboard, scene.dir.path(), "keys usage").unwrap();
+        if text.contains("group 2 has 3") { Ok(()) } else { Err(text) }
+    });
+}
+
+#[test]
 fn the_page_measures_on_request() {
     let scene = Scene::start(2, 2, 1);
     scene.servers[0].client().command(&["EVAL", FILL, "0"]);
+    scene.dashboard.wait_product("the proxy has allowed names", DEADLINE, |it| {
+        it["proxies"][0]["is_online"] == true
+    });
     let mut browser = open(&scene.dashboard);
     browser.wait_for("nothing is measured", &has_text("#memory-state", "Not measured"));
     browser.click("#measure");

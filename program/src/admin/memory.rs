@@ -87,6 +87,12 @@ fn summary(report: &MemoryReport, groups: &[MeasuredGroup]) -> String {
             share_read(groups)
         );
     }
+    for (id, dataset) in groups.iter().filter_map(|it| Some((it.id, it.larger_dataset?))) {
+        text += &format!(
+            "group {id} has {} of data: MEMORY USAGE underestimates keys with a few large elements\n",
+            bytes(dataset)
+        );
+    }
     text.extend(
         report
             .hidden_because

@@ -45,6 +45,9 @@ impl Amount {
     }
 }
 
+/// The bytes of a key, and whether an estimate expects no further keys like it.
+type Counted = (u64, bool);
+
 /// Keys with something in common.
 #[derive(Clone, Copy, Default)]
 struct Sum {
@@ -55,8 +58,8 @@ struct Sum {
 }
 
 impl Sum {
-    fn add(&mut self, bytes: u64) {
-        let amount = if bytes < RARE_BYTES { &mut self.usual } else { &mut self.rare };
+    fn add(&mut self, (bytes, is_rare): Counted) {
+        let amount = if is_rare { &mut self.rare } else { &mut self.usual };
         amount.add(Amount { keys: 1, bytes });
     }
 
@@ -73,9 +76,9 @@ struct Sums {
 }
 
 impl Sums {
-    fn add(&mut self, name: &[u8], bytes: u64, names_max: usize) {
+    fn add(&mut self, name: &[u8], key: Counted, names_max: usize) {
         if let Some(sum) = self.by_name.get_mut(name) {
-            return sum.add(bytes);
+            return sum.add(key);
         }
         if self.by_name.len() >= names_max {
             let mut ranks = Vec::from_iter(self.by_name.values().map(Sum::rank));
@@ -85,7 +88,7 @@ impl Sums {
         self.by_name
             .entry(name.to_vec())
             .or_insert(Sum { dropped: self.dropped, ..Sum::default() })
-            .add(bytes);
+            .add(key);
     }
 }
 
@@ -125,16 +128,21 @@ impl Tally {
     }
 
     /// Counts a key. `facts` has its database, size and deadline.
-    pub(super) fn add(&mut self, key: &[u8], kind: &str, facts: &LargeKey) {
+    pub(super) fn add(&mut self, key: &[u8], kind: &str, facts: &LargeKey, is_rare: bool) {
         let (name, bytes) = (key.get(..NAME_BYTES_MAX).unwrap_or(key), facts.bytes);
-        self.all.add(bytes);
+        let counted = (bytes, is_rare || bytes >= RARE_BYTES);
+        self.all.add(counted);
         let mut prefixes = prefixes_of(name, 0);
         for prefix in [prefixes.next().unwrap_or_default()].into_iter().chain(prefixes) {
-            self.prefixes.add(prefix, bytes, self.names_max);
+            self.prefixes.add(prefix, counted, self.names_max);
         }
-        self.types.add(kind.as_bytes(), bytes, NAMES_MIN);
+        self.types.add(kind.as_bytes(), counted, NAMES_MIN);
         let deadline = facts.ttl_ms.and_then(|ttl| DEADLINES.iter().find(|(end, _)| ttl <= *end));
-        self.deadlines.add(deadline.map_or("never", |(_, name)| name).as_bytes(), bytes, NAMES_MIN);
+        self.deadlines.add(
+            deadline.map_or("never", |(_, name)| name).as_bytes(),
+            counted,
+            NAMES_MIN,
+        );
 
         let place = self.largest.partition_point(|other| other.bytes >= bytes);
         if place < LARGEST_MAX {

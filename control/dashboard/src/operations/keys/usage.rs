@@ -19,6 +19,9 @@ use crate::product::{Refusal, is_clearly_more};
 
 const BATCHES_MAX: usize = 4;
 
+/// What a server may count as its data without having any key.
+const UNEXPLAINED_BYTES: u64 = 8 << 20;
+
 /// The limit for all servers together. The thread of the leader must stay free for failovers.
 const ALL_KEYS_PER_SECOND: u64 = 200_000;
 
@@ -158,7 +161,13 @@ async fn measure(
         let Ok(parsed) = addr.parse() else { continue };
         group.borrow_mut().server = addr;
         match meter.measure(&parsed, tally).await {
-            Ok(()) => return,
+            Ok(()) => {
+                let dataset =
+                    control.servers.last_state(parsed.as_str()).map(|it| it.profile.dataset);
+                let plausible =
+                    tally.borrow().total().1.saturating_mul(2).saturating_add(UNEXPLAINED_BYTES);
+                return group.borrow_mut().larger_dataset = dataset.filter(|it| *it > plausible);
+            }
             Err(text) => error = text,
         }
     }

@@ -3,7 +3,12 @@
 use super::*;
 
 fn add(tally: &mut Tally, key: &str, bytes: u64) {
-    tally.add(key.as_bytes(), "string", &LargeKey { bytes, ..LargeKey::default() });
+    tally.add(
+        key.as_bytes(),
+        "string",
+        &LargeKey { bytes, ..LargeKey::default() },
+        key.starts_with("small"),
+    );
 }
 
 fn prefixes(usage: &MemoryUsage) -> Vec<(usize, &str, u64)> {
@@ -35,16 +40,17 @@ fn prefixes_end_before_ids_and_large_ones_are_divided() {
 }
 
 #[test]
-fn an_estimate_does_not_multiply_a_large_key() {
+fn an_estimate_does_not_multiply_a_large_key_or_a_small_database() {
     let mut tally = Tally::new(1, 1);
-    tally.restart(1001);
+    tally.restart(1002);
+    add(&mut tally, "small", 7);
     (0..10).for_each(|id| add(&mut tally, &format!("a:{id}"), 100));
     add(&mut tally, "big:\u{1b}", 5 << 20);
     let usage = Tally::usage(&[&tally]);
-    assert_eq!((usage.keys, usage.bytes), (1001, 100_000 + (5 << 20)));
+    assert_eq!((usage.keys, usage.bytes), (1002, 100_007 + (5 << 20)));
     assert_eq!(usage.largest[0].name, "big:\\x1b");
     tally.complete();
-    assert_eq!(tally.total(), (11, 1000 + (5 << 20)));
+    assert_eq!(tally.total(), (12, 1007 + (5 << 20)));
 }
 
 #[test]
