@@ -9,7 +9,7 @@ kinds! {
         SilentPrimary = "silent_primary",
             "A primary does not answer, but does not count as dead yet.",
             "Requests for its slots wait or fail.",
-            "Start the server again. Only if its data is lost and it has no replica, let another group serve its slots with `keyway admin assign`, which gives up their keys.";
+            "Start the server again, or promote a replica. Only if its data is lost and it has no replica, let another group serve its slots with `keyway admin assign`, which gives up their keys.";
         UnreachablePrimary = "unreachable_primary",
             "The leading dashboard gets no answer from a primary, but at least half of the other processes do.",
             "Nothing, unless their proxy has the same fault.",
@@ -25,10 +25,10 @@ kinds! {
         LostData = "lost_data",
             "A primary has returned with less data, and no other server had it. The problem ends after an hour.",
             "Keys are missing, or have older values.",
-            "Load the missing keys from a backup with `keyway admin keys load --keep-existing`. Give the group a replica on another machine.";
+            "`keyway admin keys load --keep-existing` loads missing keys from a backup. It also brings back the keys that clients have deleted since, in all groups: limit it with `--match`. Give the group a replica on another machine.";
         RefusingPrimary = "refusing_primary",
             "A primary answers, but refuses requests: its memory or its disk is full, a script blocks it, it is paused, or the password is wrong.",
-            "Writes or all requests for its slots wait, or get the error of the server, such as OOM or MISCONF.",
+            "Writes or all requests for its slots wait, or get the error of the server, such as `OOM command not allowed` or MISCONF.",
             "Correct the cause that the problem names. For OOM, `keyway admin keys usage` shows what fills the memory.";
         RefusedRequests = "refused_requests",
             "A primary refuses the requests of a proxy, although it serves the dashboard.",
@@ -219,7 +219,7 @@ kinds! {
         KeptKeys = "kept_keys",
             "After a move, a source has kept its keys, because the target may lack them.",
             "Keys of these slots may be missing.",
-            "Compare both servers, and recover what is missing. Only then delete the keys with `keyway admin migrations delete-stray`.";
+            "Compare both servers, and recover what is missing. Only then delete the kept keys with `keyway admin migrations delete-stray SLOTS --yes`.";
         Placement = "placement",
             "A proxy reports a fault of the placement rules, or scripts that use keys on other servers.",
             "Such requests fail, or use the wrong server.",
@@ -231,7 +231,7 @@ kinds! {
         StalledImport = "stalled_import",
             "An import cannot follow its sources.",
             "Writes are refused, and reads fail or return old values.",
-            "Correct the cause that the problem names, and it continues. Or run `keyway admin import cancel`.";
+            "Correct the cause that the problem names, and it continues. `keyway admin import cancel` gives it up, and deletes all keys of the product.";
         NoBackup = "no_backup",
             "Backups of the keys are scheduled, but none has succeeded.",
             "Nothing.",
@@ -273,7 +273,7 @@ kinds! {
     }
     "Dashboards, coordinators and Sentinels" {
         NoCoordinator = "no_coordinator",
-            "The dashboards have lost their coordinator. As a warning: a product on several machines has none.",
+            "etcd or ZooKeeper is down, or the dashboards do not reach it. As a warning: a product on several machines has none.",
             "Nothing yet. Nothing can be changed without the coordinator, and no dead primary is replaced.",
             "Start a majority of the members of etcd or ZooKeeper. For the warning, run three dashboards with a coordinator.";
         Store = "store",
