@@ -455,6 +455,12 @@ async fn name(client: &mut RedisClient) -> bool {
 fn unanswered(addr: &str, error: &Unanswered) -> String {
     match error {
         Unanswered::Late => format!("{addr} does not answer"),
+        Unanswered::Error(error) if error.contains("NOAUTH") || error.contains("WRONGPASS") => {
+            format!(
+                "{addr}: {error}; {}",
+                config::with_own_names("its password must be `product_auth`")
+            )
+        }
         Unanswered::Error(error) => format!("{addr}: {error}"),
     }
 }
