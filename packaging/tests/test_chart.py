@@ -214,13 +214,15 @@ class Release(Case):
         product = wait_until("all dashboards run", lambda: len((it := self.cluster.product())["dashboards"]) == 3 and it)
         node = self.cluster.pod(product["leader"]).node
         servers = [(group["id"], one["addr"]) for group in product["groups"] for one in group["servers"]]
-        group, primary = next(one for one in servers if self.cluster.pod(one[1]).node == node)
+        lost = {addr: group for group, addr in servers if self.cluster.pod(addr).node == node}
+        primary, group = next(iter(lost.items()))
         if primary not in [one["servers"][0]["addr"] for one in product["groups"]]:
             self.cluster.admin("promote", primary)
         wait_until("all replicas are in sync", lambda: len(self.cluster.product()["in_sync"]) == 2)
         self.cluster.kubelets.lost.add(node)
-        failovers = wait_until("a replica takes over", lambda: self.cluster.product()["failovers"])
-        self.assertIn(group, [one["group"] for one in failovers])
+        # The other primary may be on that node, too, and be replaced first.
+        wait_until("a replica takes over", lambda: group in [one["group"] for one in self.cluster.product()["failovers"]])
+        self.assertLessEqual({one["old"] for one in self.cluster.product()["failovers"]}, set(lost))
         self.writer.wait_for_progress()
         self.cluster.kubelets.lost.clear()
         self.wait_healthy(2)
