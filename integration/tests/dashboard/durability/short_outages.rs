@@ -40,7 +40,7 @@ fn start(mode: &str) -> Scene {
 fn wait_holds(scene: &Scene, proxy: &KeywayProxy) {
     wait_until("the primary has a successor", DEADLINE, || {
         let log = proxy.log().text();
-        let last = log.lines().rfind(|line| line.contains("requests wait for a failover"));
+        let last = log.lines().rfind(|line| line.contains("will wait for its failover"));
         last.filter(|line| line.contains(&scene.servers[0].addr().to_string())).map(drop).ok_or(())
     });
     // Two clients in a row use both workers.
@@ -211,7 +211,7 @@ fn without_a_successor_nothing_is_held_and_the_last_replica_leaves_at_once() {
     wait_until("the primary has no successor", DEADLINE, || {
         let log = scene.proxy.log().text();
         log.lines()
-            .rfind(|line| line.contains("requests wait for"))
+            .rfind(|line| line.contains("will wait for its failover"))
             .filter(|line| !line.contains(&addr))
             .map(drop)
             .ok_or(())
