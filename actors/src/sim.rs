@@ -52,6 +52,8 @@ pub enum SmallGates {
 }
 
 thread_local! {
+    /// Whether the confirmations of the gates of this thread overlap, as if all replicas were far.
+    pub static HAS_FAR_REPLICAS: Cell<bool> = const { Cell::new(false) };
     /// The gates of the proxies of this thread. `None`: they have the usual size.
     pub static SMALL_GATES: Cell<Option<SmallGates>> = const { Cell::new(None) };
 }

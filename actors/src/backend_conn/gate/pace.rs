@@ -31,6 +31,10 @@ pub(super) struct Pace {
 impl Pace {
     /// How many confirmations may run at a time.
     pub(super) fn overlap(&self) -> usize {
+        #[cfg(feature = "sim")]
+        if crate::sim::HAS_FAR_REPLICAS.get() {
+            return OVERLAP_MAX as usize;
+        }
         1 + self.further.get() as usize
     }
 

@@ -120,6 +120,8 @@ impl World {
 
 /// Runs a future in a new world.
 pub(crate) fn simulate<T>(seed: u64, run: impl AsyncFnOnce(Rc<World>) -> T) -> T {
+    // Some simulated round trips take no time, so a gate would never decide that by itself.
+    actors::sim::HAS_FAR_REPLICAS.set(seed.is_multiple_of(2));
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     // The random numbers of the proxies.
     fastrand::seed(seed);
