@@ -43,7 +43,7 @@ const BUDGETS: [(&str, u64, u64); 4] = [
 ];
 
 /// The same per operation. They vary more, because the number of requests that the proxy handles together does.
-const OPERATION_BUDGETS: [(Operation, u64); 2] = [(TRANSACTIONS, 22_500), (QUEUE, 47_000)];
+const OPERATION_BUDGETS: [(Operation, u64); 2] = [(TRANSACTIONS, 20_500), (QUEUE, 34_500)];
 
 /// Ten placement rules. The keys of the workload only match the last one, and two others have to look at them.
 const RULES: &str =
