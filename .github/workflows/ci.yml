@@ -44,7 +44,7 @@ jobs:
   packages:
     if: startsWith(github.ref, 'refs/tags/v')
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 180
     # A program that is built on Debian 12 also runs on later systems.
     container: { image: "rust:1.95-bookworm", options: --privileged --init }
     steps:
