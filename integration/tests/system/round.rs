@@ -54,7 +54,8 @@ pub(crate) fn write_old_keys(rows: &Rows, client: RawClient) {
 
 /// Whether a primary returns with fewer writes than it has acknowledged.
 fn restarts_with_less(rows: &Rows) -> bool {
-    rows.has("primary:wipe") || rows.has("primary:kill persistence=none|persistence=snapshot")
+    rows.has("primary:wipe")
+        || rows.has("primary:kill|primary:restart persistence=none|persistence=snapshot")
 }
 
 /// Whether nobody could keep the replicas from following such a primary.
@@ -86,7 +87,7 @@ pub(crate) fn run(site: &mut Site, round: &Round, number: usize) -> ControlFlow<
         |scene| {
             let doomed = Some(scene.group).filter(|_| has_no_guard(&round.rows));
             round.events.iter().for_each(|event| scene.begin(event));
-            if round.rows.has("primary:kill|primary:wipe") {
+            if round.rows.has("primary:kill|primary:restart|primary:wipe") {
                 survivors = sample_of_old_keys(scene.site, doomed);
             }
             if round.has_fault() {
