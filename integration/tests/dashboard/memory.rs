@@ -99,6 +99,11 @@ fn a_slow_measurement_has_an_estimate_and_follows_key_names() {
             "{text}"
         );
     }
+    scene.proxies[1..].iter_mut().for_each(KeywayProxy::kill);
+    scene.dashboard.wait_product("only the proxy that shows names answers", DEADLINE, |it| {
+        it["proxies"][1]["error"].is_string() && it["proxies"][2]["error"].is_string()
+    });
+    assert!(!last(&scene, "").to_string().contains("session"), "silent proxies may hide names");
     scene.dashboard.expect(&json!({"order": "stop_measuring"}));
     assert_eq!(last(&scene, "")["is_running"], false);
 }

@@ -41,7 +41,7 @@ fn protected(admin: &DashboardAdmin, (mut report, names): Measured) -> MemoryRep
             KeyNames::Hide,
             "the proxies have a password, and the dashboard has no users".to_owned(),
         ),
-        None => (KeyNames::Hide, "no proxy has reported its setting `key_names`".to_owned()),
+        None => (KeyNames::Hide, "the setting `key_names` of a proxy is unknown".to_owned()),
         Some(KeyNames::Show) => return report,
         Some(names) => (names, format!("`key_names` is `{names}`")),
     };

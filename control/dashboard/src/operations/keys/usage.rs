@@ -25,7 +25,7 @@ const UNEXPLAINED_BYTES: u64 = 8 << 20;
 /// The limit for all servers together. The thread of the leader must stay free for failovers.
 const ALL_KEYS_PER_SECOND: u64 = 200_000;
 
-/// The last measurement, and how the proxies want its names to be shown. `None`: none of them has said so.
+/// The last measurement, and how the proxies want its names to be shown. `None`: that is unknown.
 pub type Measured = (MemoryReport, Option<KeyNames>);
 
 /// See the module.
@@ -135,7 +135,7 @@ impl Usage {
         Ok(Some((report, self.key_names())))
     }
 
-    /// The strictest setting of the proxies that answer.
+    /// The strictest setting of all proxies. One that does not report it may have any.
     fn key_names(&self) -> Option<KeyNames> {
         let of = |stats: &Stats| match &stats.registration {
             // A codis-proxy has no such setting.
@@ -144,8 +144,12 @@ impl Usage {
                 .into_iter()
                 .find(|it| report.key_names == Some(it.to_string())),
         };
-        self.observer
-            .read(|last| last.proxies.values().filter_map(|it| of(it.answer.as_ref().ok()?)).max())
+        self.observer.read(|last| {
+            let proxies = self.control.all_proxies();
+            let all =
+                proxies.iter().map(|it| of(last.proxies.get(&it.token)?.answer.as_ref().ok()?));
+            all.collect::<Option<Vec<_>>>()?.into_iter().max()
+        })
     }
 }
 
