@@ -12,6 +12,7 @@ use std::cell::Cell;
 use std::num::NonZeroUsize;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -45,49 +46,45 @@ pub(crate) async fn run(
     logins: &Logins,
     is_json: bool,
 ) -> Result<String> {
-    if let KeysCommand::Usage(args) = command {
-        return usage::run(dashboard, args, is_json).await;
-    }
     let reservation =
         Reservation::new(dashboard, matches!(command, KeysCommand::Load { check: false, .. }));
-    let (mut signals, mut running) = (Signals::new()?, None);
-    let work = async {
-        match command {
-            KeysCommand::Save { directory, keep } => {
-                save(&reservation, logins, (directory, *keep), is_json).await
-            }
-            KeysCommand::Usage(_) => Ok(String::new()),
-            KeysCommand::Check { paths } => check(paths, is_json).await,
-            KeysCommand::Load {
-                paths,
-                patterns,
-                databases,
-                replace,
-                keep_existing,
-                check,
-                yes,
-                allow_eviction,
-            } => {
-                let existing = match () {
-                    () if *replace => Existing::Replace,
-                    () if *keep_existing => Existing::Keep,
-                    () => Existing::Refuse,
-                };
-                let options = LoadOptions {
-                    patterns: patterns.iter().map(|it| it.as_bytes().to_vec()).collect(),
-                    databases: databases.clone(),
-                    allows_eviction: *allow_eviction,
-                    existing,
-                };
-                load(&reservation, logins, (paths, options, *check, *yes), &mut running, is_json)
-                    .await
-            }
+    let mut running = None;
+    let work: Pin<Box<dyn Future<Output = Result<String>>>> = match command {
+        KeysCommand::Usage(args) => return usage::run(dashboard, args, is_json).await,
+        KeysCommand::Save { directory, keep } => {
+            Box::pin(save(&reservation, logins, (directory, *keep), is_json))
+        }
+        KeysCommand::Check { paths } => Box::pin(check(paths, is_json)),
+        KeysCommand::Load {
+            paths,
+            patterns,
+            databases,
+            replace,
+            keep_existing,
+            check,
+            yes,
+            allow_eviction,
+        } => {
+            let existing = match () {
+                () if *replace => Existing::Replace,
+                () if *keep_existing => Existing::Keep,
+                () => Existing::Refuse,
+            };
+            let options = LoadOptions {
+                patterns: patterns.iter().map(|it| it.as_bytes().to_vec()).collect(),
+                databases: databases.clone(),
+                allows_eviction: *allow_eviction,
+                existing,
+            };
+            let request = (paths.as_slice(), options, *check, *yes);
+            Box::pin(load(&reservation, logins, request, &mut running, is_json))
         }
     };
+    let mut signals = Signals::new()?;
     let mut result = tokio::select! {
         biased;
         signal = signals.next() => Err(anyhow!("interrupted by {signal}")),
-        result = Box::pin(work) => result,
+        result = work => result,
     };
     if let (Err(error), Some(files)) = (&result, running) {
         let cleaned = tokio::select! {
