@@ -282,7 +282,7 @@ fn slots(path: &Path) -> Result<Option<SlotTable>> {
     let table = || -> Result<SlotTable> {
         let text = std::str::from_utf8(&bytes)?;
         let saved = if slots::is_saved_file(text) {
-            serde_json::from_str(text).with_context(|| path.display().to_string())?
+            admin_api::from_json(text).with_context(|| path.display().to_string())?
         } else {
             let slots = slots::parse_file(&path.display().to_string(), text, KEY_SPACE)?;
             SavedState { slots, locks: PlainLocks::List(Vec::new()), placement: None }

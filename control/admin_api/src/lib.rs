@@ -63,3 +63,13 @@ pub use model::Model;
 pub use slot_set::SlotSet;
 pub use slots::SlotForm;
 pub use update_order::{OrderError, UpdateOrder};
+
+/// Reads JSON from a text.
+///
+/// Most JSON arrives as bytes. With `serde_json::from_str`, the program would have the code for a type twice.
+///
+/// # Errors
+/// It has another form.
+pub fn from_json<'a, T: serde::Deserialize<'a>>(text: &'a str) -> serde_json::Result<T> {
+    serde_json::from_slice(text.as_bytes())
+}

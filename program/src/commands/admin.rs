@@ -247,7 +247,7 @@ struct Live<T> {
 
 /// The backends in the response of `/keyway/live`.
 fn backends_of<T: DeserializeOwned>(body: &str) -> Result<T> {
-    let live: Live<T> = serde_json::from_str(body).context("read the response")?;
+    let live: Live<T> = admin_api::from_json(body).context("read the response")?;
     live.backends.context("the response has no backends")
 }
 
@@ -304,7 +304,7 @@ fn shown(
 }
 
 fn read<T: DeserializeOwned>(body: &str) -> Result<T> {
-    Ok(serde_json::from_str(body)?)
+    Ok(admin_api::from_json(body)?)
 }
 
 /// A valid slot file.

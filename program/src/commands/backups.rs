@@ -34,7 +34,7 @@ pub(super) fn order(command: &BackupCommand) -> Result<Order> {
 /// Saves a backup, and returns the output of the command.
 pub(super) async fn save(dashboard: &Client<'_>, file: &Path, is_json: bool) -> Result<String> {
     let response = dashboard.order(&Order::Backup).await?;
-    let backup: String = serde_json::from_str(&response).context("read the backup")?;
+    let backup: String = admin_api::from_json(&response).context("read the backup")?;
     if file == Path::new("-") {
         return Ok(backup);
     }

@@ -135,7 +135,7 @@ impl Owner<'_> {
 }
 
 fn read<T: DeserializeOwned>(body: &str) -> Result<T> {
-    serde_json::from_str(body).context("read the response")
+    admin_api::from_json(body).context("read the response")
 }
 
 /// Runs a command.

@@ -88,13 +88,13 @@ pub(super) fn print(text: &str) -> Result<()> {
 }
 
 fn parse(body: &str) -> Result<Vec<MoveReport>> {
-    let report: MoverReport = serde_json::from_str(body).context("read the report about moves")?;
+    let report: MoverReport = admin_api::from_json(body).context("read the report about moves")?;
     Ok(report.moves)
 }
 
 /// The dashboard of Keyway that assigns the slots of a proxy. A codis-proxy has no such report.
 pub(super) async fn dashboard_of(proxy: &Proxy) -> Option<String> {
-    serde_json::from_str::<MoverReport>(&proxy.get(MOVES).await.ok()?).ok()?.dashboard
+    admin_api::from_json::<MoverReport>(&proxy.get(MOVES).await.ok()?).ok()?.dashboard
 }
 
 /// Prints the fields of a product together with those of the moves of its proxy. Scripts for earlier releases read either.
@@ -104,7 +104,7 @@ pub(super) async fn print_with_product(
 ) -> Result<()> {
     let mut fields = match proxy {
         Some(proxy) => {
-            serde_json::from_str(&proxy.get(MOVES).await?).context("read the report about moves")?
+            admin_api::from_json(&proxy.get(MOVES).await?).context("read the report about moves")?
         }
         None => serde_json::Map::new(),
     };
@@ -163,7 +163,7 @@ async fn check_readiness(proxy: &Proxy, others: &[String], args: &MoveArgs) -> R
     // Older proxies have no such report.
     let Ok(body) = proxy.page(READINESS_PATH, &[]).await else { return Ok(()) };
     let mut report: ReadinessReport =
-        serde_json::from_str(&body).context("read the report about commands")?;
+        admin_api::from_json(&body).context("read the report about commands")?;
     // The mover checks scripts, for all proxies.
     report.commands.retain(|command| !command.is_script);
     let leaves = report.only_server.is_some_and(|server| server != args.to.to_string());
@@ -196,7 +196,7 @@ async fn start(proxy: &Proxy, args: &AdminArgs, move_args: &MoveArgs) -> Result<
         proxy.post("slots/move/{xauth}", body, &others).await
     };
     let response = confirming(move_args.yes, send).await?;
-    let started: Started = serde_json::from_str(&response)
+    let started: Started = admin_api::from_json(&response)
         .with_context(|| format!("{}: the response has no id of the move", proxy.addr()))?;
     let id = started.id;
     // The move runs, even if its report cannot be read.

@@ -44,7 +44,7 @@ impl Parent {
         // The kernel names a process after its file, which is `exe` here.
         let _ = std::fs::write("/proc/self/comm", "keyway-dash");
         let brief =
-            serde_json::from_str(&io::stdin().lines().next().context("the proxy has ended")??)?;
+            admin_api::from_json(&io::stdin().lines().next().context("the proxy has ended")??)?;
         // A suspended process would not notice the end of its parent.
         set_parent_process_death_signal(Some(Signal::CONT))?;
         let (sender, ended) = oneshot::channel();

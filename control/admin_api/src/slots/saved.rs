@@ -27,7 +27,7 @@ pub(super) struct Head<'a> {
 impl<'a> Head<'a> {
     /// Reads the head of a file. An array has none.
     pub(super) fn of(text: &'a str) -> serde_json::Result<Self> {
-        if is_saved_file(text) { serde_json::from_str(text) } else { Ok(Self::default()) }
+        if is_saved_file(text) { crate::from_json(text) } else { Ok(Self::default()) }
     }
 
     /// The array of slots at the same line and column as in `text`, for the positions of errors.
@@ -56,7 +56,7 @@ pub fn saved_rules(text: &str) -> serde_json::Result<RuleSet> {
         placement: RuleSet,
     }
     if is_saved_file(text) {
-        serde_json::from_str(text).map(|file: File| file.placement)
+        crate::from_json(text).map(|file: File| file.placement)
     } else {
         Ok(RuleSet::default())
     }

@@ -105,7 +105,7 @@ async fn check_servers(dashboard: &Client<'_>, plan: &Plan<'_>) -> Result<Vec<St
     let groups =
         plan.settled.iter().map(|group| group.iter().map(ToString::to_string).collect()).collect();
     let flaws: Vec<FlawReport> = match dashboard.order(&Order::CheckServers { groups }).await {
-        Ok(body) => serde_json::from_str(&body).context("read the flaws of the servers")?,
+        Ok(body) => admin_api::from_json(&body).context("read the flaws of the servers")?,
         // A dashboard of 0.3.0, or a user who may only read. Each step still has its own checks.
         Err(error) => {
             let text = format!("it is unknown whether the servers are fit: {error:#}");

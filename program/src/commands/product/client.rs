@@ -63,7 +63,7 @@ impl<'a> Client<'a> {
 
     pub(crate) async fn product(&self) -> Result<ProductReport> {
         let body = self.request(Method::GET, "/api/keyway/product", &[], Vec::new()).await?;
-        serde_json::from_str(&body).with_context(|| format!("read the response of {}", self.addr))
+        admin_api::from_json(&body).with_context(|| format!("read the response of {}", self.addr))
     }
 
     /// The same for a command that outlasts a change of the leader, during which dashboards refuse requests.
@@ -132,7 +132,7 @@ impl<'a> Client<'a> {
     /// Sends an order whose result is a text.
     pub(super) async fn text_of(&self, order: &Order) -> Result<String> {
         let body = self.migration_order(order, false).await?;
-        serde_json::from_str(&body).with_context(|| format!("read the response of {}", self.addr))
+        admin_api::from_json(&body).with_context(|| format!("read the response of {}", self.addr))
     }
 
     /// Shows the warnings about the order that was just accepted. It runs even if the events cannot be read.

@@ -20,7 +20,7 @@ pub(super) async fn run(
     is_json: bool,
 ) -> Result<String> {
     let answer = async |order| {
-        serde_json::from_str::<String>(&dashboard.order(&order).await?).context("read the response")
+        admin_api::from_json::<String>(&dashboard.order(&order).await?).context("read the response")
     };
     if matches!(command, ImportCommand::Verify | ImportCommand::Finish { .. }) {
         let import = dashboard.product().await?.import;

@@ -53,7 +53,7 @@ impl<'a> Reservation<'a> {
 
     pub(super) async fn extend(&self) -> Result<KeyLayout> {
         let order = Order::ReserveKeys { id: self.id.clone(), is_load: self.is_load };
-        serde_json::from_str(&self.dashboard.order(&order).await?)
+        admin_api::from_json(&self.dashboard.order(&order).await?)
             .context("read where the keys are")
     }
 
@@ -96,18 +96,18 @@ impl<'a> Reservation<'a> {
 
     /// `None`: they are unknown, as with a dashboard of 0.3.0.
     pub(super) async fn facts(&self) -> Option<KeyFacts> {
-        serde_json::from_str(&self.dashboard.order(&Order::DescribeKeys).await.ok()?).ok()
+        admin_api::from_json(&self.dashboard.order(&Order::DescribeKeys).await.ok()?).ok()
     }
 
     /// Asks for a hold, during which the primaries fork.
     pub(super) async fn hold(&self) -> Result<KeyHold> {
-        serde_json::from_str(&self.dashboard.order(&Order::HoldKeys { id: self.id.clone() }).await?)
+        admin_api::from_json(&self.dashboard.order(&Order::HoldKeys { id: self.id.clone() }).await?)
             .context("read the hold")
     }
 
     /// Ends it.
     pub(super) async fn resume(&self) -> Result<KeyMoment> {
-        serde_json::from_str(
+        admin_api::from_json(
             &self.dashboard.order(&Order::ResumeKeys { id: self.id.clone() }).await?,
         )
         .context("read the moment")
@@ -120,7 +120,7 @@ impl<'a> Reservation<'a> {
             self.check(layout).await?;
             let moment = self.dashboard.order(&Order::MarkKeys { id: self.id.clone() }).await?;
             self.check(layout).await?;
-            serde_json::from_str(&moment).context("read the moment")
+            admin_api::from_json(&moment).context("read the moment")
         };
         marked.await.map_err(|error| format!("{error:#}"))
     }

@@ -68,5 +68,5 @@ async fn read(dashboard: &Client<'_>, args: &UsageArgs) -> Result<Option<MemoryR
     let group = args.group.map(|id| id.to_string());
     let query = Vec::from_iter(group.as_deref().map(|id| ("group", id)));
     let body = dashboard.request(Method::GET, MEMORY_PATH, &query, Vec::new()).await?;
-    serde_json::from_str(&body).with_context(|| format!("read the response of {}", dashboard.addr))
+    admin_api::from_json(&body).with_context(|| format!("read the response of {}", dashboard.addr))
 }
