@@ -96,7 +96,7 @@ enum End {
 /// Starts the task for a client. Returns the connection to it.
 pub(crate) fn start(servers: Servers, log: Logger) -> DuplexStream {
     let (client, pipe) = tokio::io::duplex(PIPE_BYTES);
-    actix_rt::spawn(async move {
+    net::spawn(async move {
         let end = run(&servers, pipe, &log).await;
         info!(log, "replication of all servers has ended"; "reason" => %end);
     });

@@ -304,7 +304,7 @@ impl Subscribers {
             self.choose_source();
         }
         if is_first {
-            actix_rt::spawn(Rc::clone(self).follow_slots());
+            net::spawn(Rc::clone(self).follow_slots());
         }
         let state = &mut *self.state.borrow_mut();
         let mut confirmations = Vec::new();

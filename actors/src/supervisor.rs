@@ -223,9 +223,7 @@ impl Handler<NewClient> for SupervisorActor {
         };
         let (id, me) = (client.id, ctx.address());
         self.arriving.insert(id, (session, record));
-        actix_rt::spawn(
-            async move { me.do_send(SubscriberArrived { id, is_released: arrived.await }) },
-        );
+        net::spawn(async move { me.do_send(SubscriberArrived { id, is_released: arrived.await }) });
     }
 }
 

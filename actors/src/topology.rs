@@ -459,7 +459,7 @@ impl TopologyActor {
         let (me, routers, timeout) = (ctx.address(), self.routers.clone(), self.timeout);
         let (save, log, slots) = (self.save.clone(), self.log.clone(), Arc::clone(&self.held));
         let predecessor = self.predecessor.take();
-        actix_rt::spawn(async move {
+        net::spawn(async move {
             if let Some(predecessor) = predecessor {
                 predecessor.end().await;
             }

@@ -18,6 +18,7 @@
 //! | [`script_users`] | the users that proxies create on servers, and their removal                |
 //! | [`sentinel`] | how Sentinels describe the primaries that they monitor                        |
 //! | [`backoff`] | the delays between attempts to connect                                         |
+//! | [`spawn`]  | starts a task on this thread                                                    |
 //!
 //! Backend connections, Sentinels, the probe at start and the mover all use a [`Connector`].
 //! A backend connection then takes over the socket, because it pipelines the requests of many
@@ -40,6 +41,7 @@ pub mod sample;
 pub mod script_users;
 pub mod sentinel;
 pub mod socket;
+mod task;
 pub mod tls;
 pub mod watched;
 
@@ -47,3 +49,4 @@ pub use backoff::Backoff;
 pub use client::{ClientError, Credentials, RedisClient};
 pub use connector::Connector;
 pub use socket::Socket;
+pub use task::{boxed, spawn};

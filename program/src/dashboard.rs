@@ -100,7 +100,7 @@ async fn serve(
     let server = serve_dashboard(listener.into_std()?, admin, limits::admin_connections_max()?);
     let server = server.context("start the HTTP server")?;
     let handle = server.handle();
-    actix_rt::spawn(server);
+    net::spawn(server);
     info!(log, "the dashboard is started"; "address" => url_of(addr, ""),
         "product" => &config.product_name, "stored_in" => place.to_string());
     notify(READY, log);

@@ -86,11 +86,11 @@ pub(crate) fn start_process_tasks(
     log: &Logger,
 ) -> std::io::Result<Progress> {
     let hangup = signal(SignalKind::hangup())?;
-    actix_rt::spawn(reopen_on_hangup(hangup, log_file, log.clone()));
+    net::spawn(reopen_on_hangup(hangup, log_file, log.clone()));
     let progress = Progress::default();
-    actix_rt::spawn(spawn::on_signal(progress.clone(), log.clone())?);
+    net::spawn(spawn::on_signal(progress.clone(), log.clone())?);
     #[cfg(feature = "mimalloc")]
-    actix_rt::spawn(crate::process::memory::return_free_memory());
+    net::spawn(crate::process::memory::return_free_memory());
     Ok(progress)
 }
 
@@ -142,7 +142,7 @@ pub(crate) async fn serve(
     if let (Some(old), Some(taken)) = (old, taken) {
         _pidfile = config.pidfile.as_deref().and_then(|path| replace_pidfile(path, &log));
         let listener = proxy.client_listener();
-        actix_rt::spawn(old.continue_sessions(listener, taken, progress.clone(), log.clone()));
+        net::spawn(old.continue_sessions(listener, taken, progress.clone(), log.clone()));
     } else {
         progress.set_alone();
     }
@@ -199,7 +199,7 @@ async fn run_to_end(
     shared: &Shared,
     log: &Logger,
 ) -> anyhow::Result<()> {
-    records.iter().for_each(|file| drop(actix_rt::spawn(Arc::clone(file).keep_saving())));
+    records.iter().for_each(|file| drop(net::spawn(Arc::clone(file).keep_saving())));
     let failed = async {
         tokio::select! {
             error = registrar.run(progress) => error,

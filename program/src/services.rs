@@ -58,7 +58,7 @@ pub(crate) fn run(
     proxy::log_panics(log.clone());
     crate::process::runtime::block_on(async {
         let progress = proxy::start_process_tasks(file, &log)?;
-        actix_rt::spawn(ignore_signals(log.clone())?);
+        net::spawn(ignore_signals(log.clone())?);
         let signals = Signals::new()?;
         let (old, sockets) = open_sockets(&bootstrap, replaces, &log).await?;
         warn_about_open_admin_api(&bootstrap, &config, &log);
@@ -66,7 +66,7 @@ pub(crate) fn run(
         if let Some(discovery) = &bootstrap.discovery {
             let server = management_server(discovery, sockets.admin.local_addr()?.port()).await;
             let last_servers = old.as_ref().map(OldServices::last_servers).unwrap_or_default();
-            actix_rt::spawn(follow(server, last_servers, found, log.clone()));
+            net::spawn(follow(server, last_servers, found, log.clone()));
         }
         let pidfile = pidfile.map(Path::to_owned);
         let process =

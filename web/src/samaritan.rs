@@ -175,8 +175,8 @@ pub fn serve_services(
         routes(app);
     })?;
     let handle = server.handle();
-    actix_rt::spawn(server);
-    Ok(ServicesServer { server: handle, flushes: actix_rt::spawn(flush(state)) })
+    net::spawn(server);
+    Ok(ServicesServer { server: handle, flushes: net::spawn(flush(state)) })
 }
 
 fn routes(app: &mut web::ServiceConfig) {

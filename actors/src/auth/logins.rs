@@ -78,7 +78,7 @@ impl Logins {
     pub(crate) fn add(self: &Rc<Self>, client: u64, login: &Rc<Login>) {
         self.by_client.borrow_mut().insert(client, Rc::downgrade(login));
         if !self.has_task.replace(true) {
-            actix_rt::spawn(Rc::clone(self).check_periodically());
+            net::spawn(Rc::clone(self).check_periodically());
         }
     }
 

@@ -34,7 +34,7 @@ impl BackendConnActor {
         self.primary_changes = shared.expected_primaries.changes();
         let tracking = self.tracking.as_ref().map(|tracking| tracking.options());
         let is_cluster = self.worker.servers.is_cluster;
-        actix_rt::spawn(async move {
+        net::spawn(async move {
             let deadline = shared.settings.config.backend_connect_timeout;
             let connected = connect::connect(&target, &shared, tracking.as_ref(), is_cluster);
             let result = within(deadline, connected).await;

@@ -44,7 +44,7 @@ pub(crate) fn note_reply(worker: &Rc<Worker>, addr: &BackendAddr, reply: &[u8]) 
         return redirects.suspect();
     }
     if !redirects.demotions.change(addr, |it| std::mem::replace(&mut it.is_checking, true)) {
-        actix_rt::spawn(check(Rc::clone(worker), addr.clone()));
+        net::spawn(check(Rc::clone(worker), addr.clone()));
     }
 }
 

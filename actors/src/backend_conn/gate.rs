@@ -145,7 +145,7 @@ pub(crate) fn hold(
     let gate = gates.entry(origin.clone()).or_default();
     if gate.keepers.get() == gate.busy.get() && gate.has_turn() {
         gate.keepers.update(|count| count + 1);
-        actix_rt::spawn(Keeper::new(Rc::clone(worker), origin, Rc::clone(gate)).run());
+        net::spawn(Keeper::new(Rc::clone(worker), origin, Rc::clone(gate)).run());
     }
     #[cfg(feature = "sim")]
     if gate.is_full() && crate::sim::SMALL_GATES.get() == Some(crate::sim::SmallGates::Discarding) {

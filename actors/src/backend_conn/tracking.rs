@@ -105,7 +105,7 @@ pub(super) fn begin_tracking(
         let limit = conn.worker.settings.config.session_output_bytes_max;
         let me = ctx.address();
         tracking.reader_id = Some(messages.id);
-        let reader = actix_rt::spawn(async move {
+        let reader = net::spawn(async move {
             let mut messages = messages.client.with_reply_limit(limit);
             while let Ok(message) = messages.read_encoded().await {
                 client.take_message(&message);

@@ -36,7 +36,7 @@ impl WriteTimer {
     pub(crate) fn begin(&self, task: &Waker) -> DelayId {
         let mut delays = self.0.borrow_mut();
         if delays.entries.is_empty() {
-            actix_rt::spawn(run(Rc::clone(&self.0)));
+            net::spawn(run(Rc::clone(&self.0)));
         }
         let id = DelayId(delays.first.wrapping_add(delays.entries.len()));
         delays.entries.push_back(Some((Instant::now() + DELAY_MAX, task.clone())));

@@ -128,7 +128,7 @@ impl Admission {
                 None,
             );
         }
-        let task = actix_rt::spawn(Rc::clone(self).admit(client, id, (is_balanced, port)));
+        let task = net::spawn(Rc::clone(self).admit(client, id, (is_balanced, port)));
         let mut handshakes = self.handshakes.borrow_mut();
         handshakes.insert(id, task.abort_handle());
         if handshakes.len() > HANDSHAKES_MAX

@@ -141,7 +141,7 @@ pub(crate) fn check(
     }
     let (busy_servers, addr) = (Arc::clone(busy_servers), addr.clone());
     let credentials = credentials.clone();
-    actix_rt::spawn(async move {
+    net::spawn(async move {
         let connecting =
             Connector::new(&addr).with_credentials(&credentials).connect(REPLY_BYTES_MAX);
         if let Ok(mut client) = within(ANSWER_TIMEOUT, connecting).await {

@@ -57,7 +57,7 @@ impl Servers {
                 }
                 Some((asked, _)) if asked.elapsed() < PERIOD => {}
                 _ if std::mem::replace(&mut reached.is_asking, true) => {}
-                _ => drop(actix_rt::spawn(self.clone().ask_run_id(addr.clone()))),
+                _ => drop(net::spawn(self.clone().ask_run_id(addr.clone()))),
             }
         }
     }

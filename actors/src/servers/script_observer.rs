@@ -78,7 +78,7 @@ pub(crate) fn observe(
             call: None,
             table,
         };
-        actix_rt::spawn(observer.run());
+        net::spawn(observer.run());
         wishes
     });
     wishes.last.set(Instant::now());

@@ -23,7 +23,7 @@ impl Shared {
         let is_changed = self.expected_primaries.set(new);
         for addr in changed.into_keys().filter(|_| is_changed) {
             if self.lifecycle.has_started() {
-                actix_rt::spawn(Arc::clone(self).check_process(addr));
+                net::spawn(Arc::clone(self).check_process(addr));
             } else {
                 self.redirects.demotions.outdate(&addr);
             }

@@ -13,7 +13,7 @@ use crate::worker::Worker;
 /// Whether the server of a slot is known to accept units. Begins a check if one is due.
 pub(crate) fn accepts_units(worker: &Rc<Worker>, slot: SlotId) -> bool {
     worker.servers.slot_owners.of(slot).is_some_and(|server| {
-        let begin_check = || drop(actix_rt::spawn(check(Rc::clone(worker), server)));
+        let begin_check = || drop(net::spawn(check(Rc::clone(worker), server)));
         worker.servers.units.is_proven(server, worker.clock.now_ms(), begin_check)
     })
 }

@@ -114,7 +114,7 @@ impl ServerConn {
     pub(super) fn open(subscribers: &Rc<Subscribers>, addr: BackendAddr) -> Self {
         let (id, link) = (subscribers.worker.stats.backends.id_of(&addr), Rc::<Link>::default());
         let task = run(Rc::clone(subscribers), addr.clone(), Rc::clone(&link));
-        let task = actix_rt::spawn(task).abort_handle();
+        let task = net::spawn(task).abort_handle();
         Self { addr, id, link, unused_since: Cell::default(), opened: Instant::now(), task }
     }
 }

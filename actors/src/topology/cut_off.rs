@@ -18,7 +18,7 @@ impl TopologyActor {
         }
         let cut = CutOff { epoch: self.epoch, only: Some(only) };
         let routers = self.routers.clone();
-        actix_rt::spawn(async move {
+        net::spawn(async move {
             tokio::time::sleep(after).await;
             // INVARIANT U-2: routers ignore this if the round has ended.
             ask_all(&routers, cut).await;

@@ -86,7 +86,7 @@ where
     RouterActor: Handler<M>,
 {
     let asked: Vec<_> =
-        routers.iter().map(|router| actix_rt::spawn(router.send(order.clone()))).collect();
+        routers.iter().map(|router| net::spawn(router.send(order.clone()))).collect();
     for answer in asked {
         // An error means that the router has stopped.
         let _ = answer.await;

@@ -216,7 +216,7 @@ impl Control {
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         let mut tasks = self.tasks.borrow_mut();
         while tasks.try_join_next().is_some() {}
-        tasks.spawn_local(task);
+        tasks.spawn_local(net::boxed(task));
     }
 
     /// Ends all tasks.

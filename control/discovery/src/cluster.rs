@@ -24,7 +24,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix::Addr;
-use actix_rt::task::JoinHandle;
 use actors::topology::{FillSlots, QuerySlots, TopologyActor};
 use actors::worker::{Settings, Shared};
 use config::ClusterReads;
@@ -34,6 +33,7 @@ use net::{ClientError, RedisClient};
 use resp::value::Value;
 use routing::{BackendAddr, KeySpace, SlotAssignment, SlotId, SlotTable};
 use slog::{Logger, debug, info, warn};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::checks::Checks;
@@ -110,7 +110,7 @@ impl ClusterWatch {
     /// Starts to follow the cluster of the settings.
     #[must_use]
     pub fn start(shared: Arc<Shared>, topology: Addr<TopologyActor>, log: Logger) -> Self {
-        Self(actix_rt::spawn(async move {
+        Self(net::spawn(async move {
             let settings = &shared.settings;
             let mut query = Query::new(Arc::clone(settings), log);
             // The configured nodes may not exist any more.

@@ -129,7 +129,7 @@ impl JodisRegistration {
         let (stay, stays) = watch::channel(Stay::Running);
         let task = RegistrationTask::new(path, record, deps, stays);
         let status = Arc::clone(&task.status);
-        actix_rt::spawn(task.run());
+        net::spawn(task.run());
         Self { status, stay }
     }
 

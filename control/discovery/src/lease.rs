@@ -167,7 +167,7 @@ impl ProxyLease {
         }));
         let task =
             LeaseTask { shared: Arc::clone(shared), orders, tenure: Arc::clone(&tenure), log };
-        actix_rt::spawn(task.run());
+        net::spawn(task.run());
         Self { order: Arc::new(order), tenure }
     }
 

@@ -115,7 +115,7 @@ impl Membership {
         let status = Arc::new(MembershipStatus::new(config, lifecycle, deps.log.clone()));
         let (leave, must_leave) = watch::channel(false);
         let task = MembershipTask::new(deps, Arc::clone(&status), must_leave)?;
-        actix_rt::spawn(task.run());
+        net::spawn(task.run());
         Ok(Self { status, leave })
     }
 

@@ -173,7 +173,7 @@ impl Actor for MoverActor {
         }
         let (moves, me) = (Rc::clone(&self.moves), ctx.address());
         let open_locks = self.open_locks.clone();
-        actix_rt::spawn(async move {
+        net::spawn(async move {
             rejoin::rejoin(&moves, &open_locks).await;
             if moves.is_halted.get() {
                 // The slots may be out of date.
@@ -184,15 +184,15 @@ impl Actor for MoverActor {
             me.do_send(NextMove);
         });
         let (moves, me) = (Rc::clone(&self.moves), ctx.address());
-        actix_rt::spawn(async move {
+        net::spawn(async move {
             loop {
                 moves.has_waiting.notified().await;
                 #[expect(clippy::disallowed_methods, reason = "BOUND: one per pause of a batch")]
                 me.do_send(NextMove);
             }
         });
-        actix_rt::spawn(crate::placement::resume_changes(Rc::clone(&self.moves)));
-        actix_rt::spawn(rejoin_after_suspension(Rc::clone(&self.moves)));
+        net::spawn(crate::placement::resume_changes(Rc::clone(&self.moves)));
+        net::spawn(rejoin_after_suspension(Rc::clone(&self.moves)));
     }
 }
 
@@ -404,7 +404,7 @@ impl MoverActor {
         run.is_running.set(true);
         let (moves, run, me) = (Rc::clone(&self.moves), Rc::clone(run), ctx.address());
         info!(moves.deps.log, "move starts"; "move" => run.record.borrow().id);
-        actix_rt::spawn(async move {
+        net::spawn(async move {
             engine::run(moves, run).await;
             #[expect(clippy::disallowed_methods, reason = "BOUND: one per move")]
             me.do_send(NextMove);

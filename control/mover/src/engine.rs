@@ -79,7 +79,7 @@ pub(crate) async fn run(moves: Rc<Moves>, run: Rc<Run>) {
     count_keys(&moves, &run).await;
     let busy = Busy::default();
     let lanes: Vec<_> = (0..lanes)
-        .map(|_| actix_rt::spawn(lane(Rc::clone(&moves), Rc::clone(&run), Rc::clone(&busy))))
+        .map(|_| net::spawn(lane(Rc::clone(&moves), Rc::clone(&run), Rc::clone(&busy))))
         .collect();
     for lane in lanes {
         // A panic in a lane ends the process.

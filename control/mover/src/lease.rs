@@ -59,7 +59,7 @@ impl Leases {
         }
         let new = Watched { end: Instant::now() + LEASE, lost: Vec::new() };
         if watched.insert(lock.id.clone(), new).is_none() {
-            actix_rt::spawn(Rc::clone(self).keep_watch(lock));
+            net::spawn(Rc::clone(self).keep_watch(lock));
         }
         true
     }

@@ -52,7 +52,7 @@ pub(crate) async fn lock(work: &Work) -> Result<MoveEvent, String> {
     work.moves.reserve_space().await.map_err(|error| error.to_string())?;
     take_ownership(work);
     let shared = SharedLock::of(work)?;
-    let renewing = actix_rt::spawn(renew(shared.proxies.clone(), shared.lock.id.clone()));
+    let renewing = net::spawn(renew(shared.proxies.clone(), shared.lock.id.clone()));
     let mut answers = shared.order_all(LockOrder::Lock).await;
     renewing.abort();
     if answers.are_all(LockState::Locked, shared.proxies.len()) {

@@ -266,7 +266,7 @@ impl Moves {
         if saved.is_err() || has_ended {
             // The file may have the change all the same, or get it late.
             let moves = Rc::clone(self);
-            actix_rt::spawn(async move { moves.save().await });
+            net::spawn(async move { moves.save().await });
         }
         saved.map_err(MoverError::Unchanged)?;
         if has_ended {

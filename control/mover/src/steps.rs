@@ -207,7 +207,7 @@ pub(crate) async fn ask_tables(proxies: &[Named]) -> Result<Vec<Vec<SlotForm>>, 
         .iter()
         .map(|(_, proxy)| {
             let proxy = Rc::clone(proxy);
-            actix_rt::spawn(async move {
+            net::spawn(async move {
                 let slots = proxy.slots().await;
                 slots.map_err(|error| format!("{}: {error}", proxy.name()))
             })
@@ -322,7 +322,7 @@ async fn finish(work: &Work) -> Result<MoveEvent, String> {
         .zip(orders)
         .map(|((_, proxy), order)| {
             let proxy = Rc::clone(proxy);
-            actix_rt::spawn(async move {
+            net::spawn(async move {
                 let filled = proxy.fill(order).await;
                 filled.map_err(|error| format!("{}: {error}", proxy.name()))
             })

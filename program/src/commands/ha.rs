@@ -48,7 +48,7 @@ pub(crate) fn run(args: &HaArgs) -> Result<(), Failure> {
             let max = limits::admin_connections_max()?;
             let server =
                 serve_liveness(listener, &settings.product_name, &settings.password, max, &log);
-            actix_rt::spawn(server.context("start the HTTP server")?);
+            net::spawn(server.context("start the HTTP server")?);
         }
         if settings.others.is_empty() {
             warn!(

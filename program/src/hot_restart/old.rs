@@ -251,7 +251,7 @@ impl Replaceable {
         match answer? {
             Some(Received { message: Request::Serving, mut descriptors, .. }) => {
                 if let Some(socket) = descriptors.pop() {
-                    actix_rt::spawn(super::sets::receive(socket, Arc::clone(&self.shared)));
+                    net::spawn(super::sets::receive(socket, Arc::clone(&self.shared)));
                 }
                 Ok(true)
             }

@@ -33,7 +33,7 @@ pub(super) fn start_sender(shared: Arc<Shared>) -> io::Result<OwnedFd> {
     let (own, other) = UnixStream::pair()?;
     let mut link = Link::from_std(own)?;
     let mut requests = shared.in_sync.connect_predecessor();
-    actix_rt::spawn(async move {
+    net::spawn(async move {
         loop {
             let confirm = tokio::select! {
                 Some(confirm) = requests.recv() => confirm,

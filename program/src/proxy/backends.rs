@@ -54,7 +54,7 @@ async fn probe_all(settings: &Settings, backends: Vec<BackendAddr>) -> Vec<Probe
         .map(|addr| {
             let credentials = settings.credentials_of(&addr).clone();
             let setting = password_setting(settings, &addr);
-            actix_rt::spawn(async move {
+            net::spawn(async move {
                 let report = probe(&addr, &credentials, PROBE_TIMEOUT).await;
                 let report = report.map_err(|error| match error.is_password_refused() {
                     true => ProbeFailure::PasswordRefused { setting, error: error.to_string() },

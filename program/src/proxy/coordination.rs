@@ -49,7 +49,7 @@ impl Coordination {
         let jodis = jodis(shared, identity, log)?;
         let member = member(shared, topology, admin, identity, fail, log)?;
         if let Some(member) = &member {
-            actix_rt::spawn(ask_for_online(member.status(), Arc::clone(shared), log.clone()));
+            net::spawn(ask_for_online(member.status(), Arc::clone(shared), log.clone()));
         }
         Ok(Self { jodis, member, failure })
     }

@@ -173,7 +173,7 @@ impl Proxy {
         let server = web::serve(admin_socket, admin, history, limits::admin_connections_max()?)
             .context("start the admin server")?;
         let admin_server = server.handle();
-        actix_rt::spawn(server);
+        net::spawn(server);
         go_online(online, &shared, mover.clone()).await;
         let client_listener =
             start_listener(shared, &supervisors, client_sockets, &mut arbiters, log)?;
@@ -276,18 +276,18 @@ fn watch_servers(
     topology: &Addr<TopologyActor>,
     log: &Logger,
 ) {
-    actix_rt::spawn(script_user_removal::run(Arc::clone(shared), topology.clone(), log.clone()));
+    net::spawn(script_user_removal::run(Arc::clone(shared), topology.clone(), log.clone()));
     workers.set_server_info(ServerInfoActor::new(Arc::clone(shared), topology.clone()).start());
     if table.assignments().all(|(_, assignment)| assignment.is_offline()) {
-        actix_rt::spawn(learn_version(Arc::clone(shared), topology.clone()));
+        net::spawn(learn_version(Arc::clone(shared), topology.clone()));
     }
 }
 
 /// Starts the tasks that check whether this proxy can confirm durable writes.
 fn start_probes(admin: &Admin) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    tasks.spawn_local(actors::backend_conn::probe_groups(Arc::clone(&admin.shared)));
-    tasks.spawn_local(web::compare_with_peers(admin.clone()));
+    tasks.spawn_local(net::boxed(actors::backend_conn::probe_groups(Arc::clone(&admin.shared))));
+    tasks.spawn_local(net::boxed(web::compare_with_peers(admin.clone())));
     tasks
 }
 
@@ -368,7 +368,7 @@ async fn go_online(online: Online, shared: &Arc<Shared>, mover: Option<Addr<Move
         Online::AfterMoves => {}
     }
     let shared = Arc::clone(shared);
-    let online = actix_rt::spawn(async move {
+    let online = net::spawn(async move {
         if let Some(mover) = mover {
             let _ = mover.send(AwaitSlots).await;
         }

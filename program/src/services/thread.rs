@@ -108,7 +108,7 @@ async fn serve(start: Start, reporter: Reporter) -> anyhow::Result<()> {
         }
         (Servers::Silent, Before::Other) => bail!("none of its new servers responds"),
         (Servers::Silent, Before::None | Before::SameNodes) => {
-            actix_rt::spawn(ask_again(config.clone(), reporter));
+            net::spawn(ask_again(config.clone(), reporter));
             Slots::Cluster(nodes)
         }
         (Servers::Cluster, _) => Slots::Cluster(nodes),

@@ -65,7 +65,7 @@ pub(crate) async fn check(
         }
         let (addr, databases) = (addr.clone(), report.databases.clone());
         let (credentials, table) = (settings.credentials_of(&addr).clone(), table.clone());
-        tasks.push(actix_rt::spawn(async move {
+        tasks.push(net::spawn(async move {
             let mut examined =
                 Examined::new(addr.clone(), databases.iter().map(|it| it.keys).sum());
             let placement = table.placement();

@@ -60,7 +60,7 @@ impl Reports {
         Self(
             targets
                 .into_iter()
-                .map(|(target, period)| actix_rt::spawn(run(target, period, admin.clone())))
+                .map(|(target, period)| net::spawn(run(target, period, admin.clone())))
                 .collect(),
         )
     }

@@ -104,7 +104,7 @@ impl Servers {
             .map(|addr| {
                 let credentials = self.settings.credentials_of(&addr).clone();
                 let client = self.open.remove(&addr);
-                actix_rt::spawn(async move {
+                net::spawn(async move {
                     let answer = within(SERVER_TIMEOUT, ask(&addr, client, &credentials)).await;
                     (addr, answer)
                 })

@@ -58,7 +58,7 @@ pub(super) fn send(router: &mut RouterActor, reply_to: &ReplyTo, refused: &Refus
     let mode = ConnMode { is_marked: false, ..refused.mode };
     let servers = Servers::new(worker, &me, mode);
     let (worker, reply_to) = (worker.clone(), reply_to.clone());
-    actix_rt::spawn(async move {
+    net::spawn(async move {
         let requests =
             parts.iter().map(|it| (it.slot, data.get(it.range.clone()).unwrap_or_default()));
         for (part, reply) in

@@ -122,7 +122,7 @@ fn start(call: &mut Call<'_>) {
             let new = recording.insert(Recording::start(options?, shared.total_load()));
             new.timer = new.options.duration.map(|duration| {
                 let shared = Arc::clone(&shared);
-                let timer = actix_rt::spawn(async move {
+                let timer = net::spawn(async move {
                     tokio::time::sleep(duration).await;
                     workers.report_hot_keys().await;
                     stop_recording(&shared);

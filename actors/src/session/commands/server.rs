@@ -119,7 +119,7 @@ pub(super) fn monitor(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     call.effects.is_barrier = true;
     call.defer(OnDisconnect::Finish, async move {
         scripts.connect().await;
-        actix_rt::spawn(scripts.run());
+        net::spawn(scripts.run());
         b"+OK\r\n".to_vec()
     });
 }

@@ -71,7 +71,7 @@ pub(super) fn discard(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
 pub(super) fn unwatch(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     if let Watched::Keys { conn, .. } = call.client.watched.take() {
         let limit = call.servers().reply_timeout();
-        actix_rt::spawn(async move {
+        net::spawn(async move {
             let mut conn = conn;
             let unwatched = async {
                 conn.send(UNWATCH).await?;

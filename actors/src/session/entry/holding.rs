@@ -203,7 +203,7 @@ pub(in crate::session) fn learn_before(
 fn hold_until(session: &mut SessionActor, ready: impl Future<Output = ()> + 'static) {
     let me = session.client.replies.reply_to().clone();
     session.phase = Phase::Holding;
-    let waiting = actix_rt::spawn(async move {
+    let waiting = net::spawn(async move {
         ready.await;
         me.send(Reply::Resume);
     });

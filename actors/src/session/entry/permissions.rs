@@ -274,7 +274,7 @@ fn hold(session: &mut SessionActor, verdict: impl Future<Output = Verdict> + 'st
 pub(super) fn hold_briefly(session: &mut SessionActor, ready: impl Future<Output = ()> + 'static) {
     let me = session.client.replies.reply_to().clone();
     session.phase = Phase::Holding;
-    actix_rt::spawn(async move {
+    net::spawn(async move {
         ready.await;
         me.send(Reply::Resume);
     });

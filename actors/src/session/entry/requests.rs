@@ -73,7 +73,7 @@ impl SessionActor {
         let me = self.client.replies.reply_to().clone();
         let tracking = self.client.record.tracking.get();
         let client = tracking.and_then(|id| self.worker.tracking.get(id));
-        let running = actix_rt::spawn(async move {
+        let running = net::spawn(async move {
             me.send(Reply::Local(ticket, reply.await));
             if let Some(client) = client {
                 client.invalidate_keys(&untracked_keys);

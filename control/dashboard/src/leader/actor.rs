@@ -177,7 +177,7 @@ impl Actor for DashboardActor {
 
     fn started(&mut self, _ctx: &mut Self::Context) {
         let state = Rc::clone(&self.0);
-        actix_rt::spawn(async move {
+        net::spawn(async move {
             let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
             loop {
                 match state.take_part(&mut backoff).await {

@@ -131,10 +131,10 @@ impl Standby {
         if mode == FailoverMode::Off || !tasks.is_empty() {
             return;
         }
-        tasks.spawn_local(Rc::clone(&self.watch).follow_members());
-        tasks.spawn_local(Rc::clone(&self.watch).follow_groups());
+        tasks.spawn_local(net::boxed(Rc::clone(&self.watch).follow_members()));
+        tasks.spawn_local(net::boxed(Rc::clone(&self.watch).follow_groups()));
         if mode == FailoverMode::On {
-            tasks.spawn_local(Rc::clone(&self.watch).detect());
+            tasks.spawn_local(net::boxed(Rc::clone(&self.watch).detect()));
         }
     }
 }

@@ -12,12 +12,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix_rt::task::JoinHandle;
 use actors::worker::{Lease, Settings, Shared};
 use net::Connector;
 use net::client::{info_field, within};
 use net::{ClientError, RedisClient};
 use routing::BackendAddr;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::nodes::Group;
@@ -75,8 +75,7 @@ impl Watch {
         let (lease, is_linked) = (shared.replica_leases.of(replica), Rc::default());
         let nodes = [primary, replica].map(|addr| Node { addr: addr.clone(), client: None });
         let settings = Arc::clone(&shared.settings);
-        let task =
-            actix_rt::spawn(watch(settings, nodes, Arc::clone(&lease), Rc::clone(&is_linked)));
+        let task = net::spawn(watch(settings, nodes, Arc::clone(&lease), Rc::clone(&is_linked)));
         Self { primary: primary.clone(), lease, is_linked, task }
     }
 }

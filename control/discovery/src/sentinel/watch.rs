@@ -18,13 +18,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Addr;
-use actix_rt::task::JoinHandle;
 use actors::topology::TopologyActor;
 use actors::worker::Settings;
 use net::client::within;
 use routing::BackendAddr;
 use slog::{Logger, debug, info, warn};
 use tokio::sync::{Notify, mpsc};
+use tokio::task::JoinHandle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -80,7 +80,7 @@ impl Watch {
         let trigger = Arc::new(Notify::new());
         let follow = follow(Rc::clone(&context), Arc::clone(&trigger));
         let query = query(context, Arc::clone(&trigger));
-        Self { trigger, tasks: [actix_rt::spawn(follow), actix_rt::spawn(query)] }
+        Self { trigger, tasks: [net::spawn(follow), net::spawn(query)] }
     }
 
     /// Queries the Sentinels without waiting for an event.

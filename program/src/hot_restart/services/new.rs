@@ -132,7 +132,7 @@ impl OldServices {
         for OldService { offered, successor, mut link } in self.services {
             let Some(listener) = successor.as_deref().and_then(&listener_of) else { continue };
             continued.push(offered.state.name);
-            tasks.push(actix_rt::spawn(async move {
+            tasks.push(net::spawn(async move {
                 receive_clients(&mut link, || listener.borrow().clone()).await
             }));
         }
@@ -141,7 +141,7 @@ impl OldServices {
         let sent = sent.context("the running proxy does not answer")?;
         sent.context("the running proxy has closed the connection: see its log")?;
         self.is_serving.send_replace(true);
-        actix_rt::spawn(async move {
+        net::spawn(async move {
             let mut clients = 0;
             for task in tasks {
                 match task.await.unwrap_or_else(|error| Err(error.into())) {

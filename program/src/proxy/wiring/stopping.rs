@@ -42,14 +42,14 @@ impl Proxy {
         deadline: Duration,
     ) -> Duration {
         let _ = self.client_listener.send(StopListening).await;
-        actix_rt::spawn(self.admin_server.stop(true));
+        net::spawn(self.admin_server.stop(true));
         let (sender, clients) = unbounded_channel();
         let accepts_subscribers = successor.accepts_subscribers();
         let receiver = ClientReceiver { clients: sender, accepts_subscribers };
         let leaving: Vec<_> = self
             .supervisors
             .iter()
-            .map(|supervisor| actix_rt::spawn(supervisor.send(HandOverClients(receiver.clone()))))
+            .map(|supervisor| net::spawn(supervisor.send(HandOverClients(receiver.clone()))))
             .collect();
         drop(receiver);
         let all_left = async {
@@ -129,7 +129,7 @@ impl Proxy {
 
 /// Waits until all workers have finished their requests.
 async fn drain(supervisors: &[Addr<SupervisorActor>]) {
-    let drains: Vec<_> = supervisors.iter().map(|s| actix_rt::spawn(s.send(Drain))).collect();
+    let drains: Vec<_> = supervisors.iter().map(|s| net::spawn(s.send(Drain))).collect();
     for drain in drains {
         let _ = drain.await;
     }

@@ -78,7 +78,7 @@ async fn add_watched(
     *watched.borrow_mut() = Watched::Keys { conn: Box::new(conn), keys: shortened(servers, keys) };
     // Weak, because the keys contain the reservation for which the task waits.
     let watched = Rc::downgrade(watched);
-    actix_rt::spawn(async move {
+    net::spawn(async move {
         // False if the connection is not used any more.
         if recalled.await
             && let Some(watched) = watched.upgrade()
