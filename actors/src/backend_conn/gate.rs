@@ -8,13 +8,14 @@
 //! I-1 the reply to a write leaves only when each awaited process has the write, by its offset in the same history.
 //! I-7 above [`HELD_BYTES_MAX`], sessions hold new writes back. The replies to executed writes only have the limits of all replies.
 //!
-//! `gate/keeper.rs` runs the confirmations, and `gate/pace.rs` decides how they overlap.
+//! `gate/keeper.rs` runs the confirmations, `gate/pace.rs` decides how they overlap, and `gate/pool.rs` has their connections.
 //!
 //! Bounds: a few confirmations at a time per worker and server, on connections that no client uses. Each covers all replies that were
 //! waiting when it began. Each reply fails after its own `backend_recv_timeout`.
 
 mod keeper;
 mod pace;
+mod pool;
 pub(super) mod probes;
 
 use std::cell::{Cell, RefCell};
@@ -22,12 +23,14 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use net::RedisClient;
 use routing::BackendAddr;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::keeper::Keeper;
 use self::pace::Pace;
+use self::pool::Pool;
 use crate::worker::{BufferGauge, Worker};
 
 const HELD_BYTES_MAX: usize = 64 << 20;
@@ -86,9 +89,17 @@ struct Gate {
     keepers: Cell<usize>,
     busy: Cell<usize>,
     pace: Pace,
+    pools: RefCell<BTreeMap<BackendAddr, Rc<Pool<Conn>>>>,
 }
 
+/// A connection with the run id of its server.
+type Conn = (RedisClient, String);
+
 impl Gate {
+    fn pool(&self, server: &BackendAddr) -> Rc<Pool<Conn>> {
+        Rc::clone(self.pools.borrow_mut().entry(server.clone()).or_default())
+    }
+
     /// Whether another confirmation may begin.
     fn has_turn(&self) -> bool {
         self.busy.get() < self.pace.overlap()

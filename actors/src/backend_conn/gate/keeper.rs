@@ -1,9 +1,8 @@
-//! Runs the confirmations of a gate, one after the other. A gate can have several keepers, each with its own connections.
+//! Runs the confirmations of a gate, one after the other. A gate can have several keepers.
 //!
-//! Bounds: one connection to each server of the group, until the keeper has had no work for [`LONG_TIME`].
+//! Bounds: one question to each server of the group at a time. A keeper ends when it has had no work for [`LONG_TIME`].
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -12,13 +11,13 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{join_all, try_join};
+use net::ClientError;
 use net::client::{info_field, within};
-use net::{ClientError, RedisClient};
 use routing::BackendAddr;
 use routing::durability::REFUSALS_FIELD;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{Gate, Origin, Waiter};
+use super::{Conn, Gate, Origin, Waiter};
 use crate::backend_conn::{BackendRole, ConnMode, Target, connect};
 use crate::server_state::in_sync::Confirmers;
 use crate::worker::{BufferGauge, Shared, Worker};
@@ -70,10 +69,7 @@ pub(super) fn has_refusals(stats: &str, count: u64) -> bool {
 }
 
 /// Opens a connection, and returns it with the run id of its server. The caller sets the time limit.
-pub(super) async fn identify(
-    addr: &BackendAddr,
-    shared: &Shared,
-) -> Result<(RedisClient, String), ClientError> {
+pub(super) async fn identify(addr: &BackendAddr, shared: &Shared) -> Result<Conn, ClientError> {
     let target = Target { addr: addr.clone(), role: BackendRole::Primary, mode: ConnMode::own(0) };
     let (mut client, _) = connect::open(&target, shared).await?;
     let info = client.info("server").await?;
@@ -85,8 +81,6 @@ pub(super) struct Keeper {
     worker: Rc<Worker>,
     origin: Origin,
     gate: Rc<Gate>,
-    /// Each with the run id of its server. One with an open question is not in here, so a confirmation can be dropped.
-    conns: RefCell<BTreeMap<BackendAddr, (RedisClient, String)>>,
     /// What the current confirmation needs.
     goal: RefCell<Option<Position>>,
     /// The replicas for which it waits.
@@ -95,8 +89,8 @@ pub(super) struct Keeper {
 
 impl Keeper {
     pub(super) fn new(worker: Rc<Worker>, origin: Origin, gate: Rc<Gate>) -> Self {
-        let (conns, goal, awaited) = Default::default();
-        Self { worker, origin, gate, conns, goal, awaited }
+        let (goal, awaited) = Default::default();
+        Self { worker, origin, gate, goal, awaited }
     }
 
     pub(super) async fn run(self) {
@@ -135,7 +129,8 @@ impl Keeper {
             && self.goal.borrow().is_some()
             && let Some(replica) = self.awaited.borrow().first()
         {
-            report_timeout(worker, &self.origin.0, replica);
+            let cause = format!("the replica {replica} does not confirm writes to this proxy");
+            report(worker, &self.origin.0, cause);
         }
         worker.servers.gates.set_bytes(gate, gate.bytes.get() - waiter.counted_bytes());
         let Waiter { since, bytes, finish } = waiter;
@@ -269,12 +264,16 @@ impl Keeper {
     async fn goal(&self) -> Option<Position> {
         let (server, run_id) = self.origin.clone();
         while self.goal.borrow().is_none() {
-            let was_open = self.conns.borrow().contains_key(&server);
+            let was_open = self.gate.pool(&server).is_open();
             match self.info(&server, run_id.as_ref(), "replication").await {
                 Ok(info) => drop(self.goal.replace(Some(Position::of_primary(&info)?))),
                 Err(error) if connect::is_script_running(&error) => sleep(PAUSE_MAX).await,
                 // A server may be slow, or close idle connections.
                 Err(error) if was_open || matches!(error, ClientError::Timeout(_)) => {}
+                Err(ClientError::Refused { reply, .. }) => {
+                    report(&self.worker, &server, format!("it does not confirm writes: {reply}"));
+                    break;
+                }
                 Err(_) => break,
             }
         }
@@ -312,20 +311,18 @@ impl Keeper {
         expected: Option<&Arc<str>>,
         section: &str,
     ) -> Result<String, ClientError> {
-        within(self.worker.settings.config.backend_connect_timeout, async {
-            let open = self.conns.borrow_mut().remove(addr);
-            let (mut client, run_id) = match open {
-                Some(conn) => conn,
-                None => identify(addr, &self.worker.shared).await?,
-            };
-            if expected.is_some_and(|id| **id != run_id) {
+        let limit = self.worker.settings.config.backend_connect_timeout;
+        let open = || {
+            let (addr, shared) = (addr.clone(), Arc::clone(&self.worker.shared));
+            within(limit, async move { identify(&addr, &shared).await })
+        };
+        let question = async |(client, run_id): &mut Conn| {
+            if expected.is_some_and(|id| **id != **run_id) {
                 return Err(ClientError::Restarted);
             }
-            let info = client.info(section).await?;
-            self.conns.borrow_mut().insert(addr.clone(), (client, run_id));
-            Ok(info)
-        })
-        .await
+            client.info(section).await
+        };
+        within(limit, self.gate.pool(addr).ask(open, question)).await
     }
 }
 
@@ -348,13 +345,9 @@ async fn settle(
     }
 }
 
-/// The dashboard may reach a replica that this proxy does not reach.
-fn report_timeout(worker: &Worker, server: &BackendAddr, replica: &BackendAddr) {
-    worker.shared.refusals.note(
-        server.to_string(),
-        format!("the replica {replica} does not confirm writes to this proxy"),
-        worker.clock.now_ms(),
-    );
+/// Makes the cause of failed writes a problem. The dashboard may reach a server that this proxy does not reach.
+fn report(worker: &Worker, server: &BackendAddr, cause: String) {
+    worker.shared.refusals.note(server.to_string(), cause, worker.clock.now_ms());
 }
 
 #[cfg(test)]
