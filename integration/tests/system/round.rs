@@ -272,7 +272,8 @@ fn check_availability(Scene { site, round, owners, .. }: &Scene<'_>, is_first_fa
     let rows = &round.rows;
     // `failover_pause` can delay a later failover.
     let is_promised = rows.has("link:") || (rows.has("machine:") && is_first_failover);
-    if !is_promised || round.events.len() > 1 || rows.has("durability=strict|machine:power-of-all")
+    let stops_all_servers = rows.has("machine:power-of-all|machine:stop-servers");
+    if !is_promised || round.events.len() > 1 || stops_all_servers || rows.has("durability=strict")
     {
         return;
     }
