@@ -41,7 +41,7 @@ pub(super) struct Filter<'s> {
     has_pending_rules: bool,
     /// Set if the server had been replaced at this time.
     replaced_in: Option<Rc<Succession>>,
-    /// The replaced server is known to be a replica.
+    /// The replaced server is a replica, or did not answer the question.
     is_replica: bool,
     /// The last answer of a node of a cluster; `None` if it has given none.
     view: Option<NodeView>,
@@ -98,7 +98,8 @@ impl<'s> Filter<'s> {
         } else {
             for _ in 0..ROLE_QUESTIONS_MAX {
                 let answer = demotions::is_replica(worker, self.addr).await;
-                self.is_replica = matches!(answer, Ok(true));
+                // A server that has ended or hangs may have repeated messages before. One that refuses INFO lives.
+                self.is_replica = !matches!(answer, Ok(false) | Err(ClientError::Refused { .. }));
                 if !matches!(answer, Err(ClientError::Closed | ClientError::Io(_))) {
                     break;
                 }

@@ -62,6 +62,15 @@ fn messages_that_the_old_primary_repeats_arrive_once() {
 
 #[test]
 fn no_message_is_repeated_if_the_change_of_the_role_closes_the_question_about_it() {
+    check_with_second_answer("$12\r\nrole:slave\r\n\r\n");
+}
+
+#[test]
+fn no_message_is_repeated_if_the_old_primary_ends_before_it_tells_its_role() {
+    check_with_second_answer(CLOSE);
+}
+
+fn check_with_second_answer(answer: &'static str) {
     let new = RedisServer::start();
     let old = RedisServer::options().replica_of(&new).start();
     old.wait_for_writes_of(&new);
@@ -74,7 +83,7 @@ fn no_message_is_repeated_if_the_change_of_the_role_closes_the_question_about_it
     let role = FakeServer::start(move |request| {
         (request == ["INFO", "replication"]).then(|| match was_asked.swap(true, Ordering::SeqCst) {
             false => CLOSE.to_owned(),
-            true => "$12\r\nrole:slave\r\n\r\n".to_owned(),
+            true => answer.to_owned(),
         })
     });
     gate.lead_to(role.addr());
