@@ -190,13 +190,20 @@ impl GroupFacts<'_> {
             );
             return Problem::new(ProblemKind::LostPrimary, text).with_remedy(self.promotion(best));
         }
-        if self.state(addr).is_some_and(|state| state.aof_bytes.is_some())
-            && self.keys(addr) >= self.keys(best)
-        {
+        let has_file = self.state(addr).is_some_and(|state| state.aof_bytes.is_some());
+        if has_file && self.keys(addr) >= self.keys(best) {
             return self.uncertain_primary(best);
         }
+        // A few more keys may be those that the last writes have deleted.
+        let is_unknown = has_file
+            && !self.compared.extents.contains_key(best)
+            && !is_clearly_more(self.keys(best), self.keys(addr));
+        let verdict = match is_unknown {
+            true => "has restarted, and it is unknown which file has the latest writes",
+            false => "has returned without all its data",
+        };
         let text = format!(
-            "the primary {addr} has returned without all its data: it has {} keys, and {best} has {}{why}. Promote {best}, \
+            "the primary {addr} {verdict}: it has {} keys, and {best} has {}{why}. Promote {best}, \
              or synchronize it to continue with the data of the primary",
             self.keys(addr),
             self.keys(best)

@@ -200,13 +200,15 @@ impl Comparing<'_> {
         let growth = i128::from(state.comparable_bytes(size, stored_base)) - i128::from(stored);
         // A rewrite also makes a file shorter. After a restart, the base lacks the writes during its rewrite.
         let base = state.aof_base.map(|base| state.comparable_bytes(base, stored_base));
+        let after_base = size.saturating_sub(state.aof_base.unwrap_or(0));
+        // A file that was rewritten in the last moment has few writes after its base. One that has lost its end is nearer to
+        // the stored size.
         let is_same_file = match growth {
             0.. => base <= stored_base,
-            _ => base == stored_base && Some(size) > state.aof_base,
+            _ if base == stored_base => Some(size) > state.aof_base,
+            _ => base < stored_base && i128::from(after_base) > -growth,
         };
-        // A file that was rewritten in the last moment has few writes after its base.
-        let may_be_rewritten = base != stored_base
-            && size.saturating_sub(state.aof_base.unwrap_or(0)) < GROWTH_BYTES_MIN;
+        let may_be_rewritten = base != stored_base && (growth < 0 || after_base < GROWTH_BYTES_MIN);
         is_same_file.then_some(DataEnd {
             bytes: growth,
             deletions: deletions.into(),

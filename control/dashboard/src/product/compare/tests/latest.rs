@@ -186,6 +186,16 @@ fn a_primary_that_leads_by_an_estimate_serves_although_the_replica_has_more_keys
 }
 
 #[test]
+fn a_shortened_file_is_the_earlier_one_also_if_it_got_writes_during_its_last_rewrite() {
+    let shortened = (-150, "aof_base_size:900 db0:keys=500");
+    let mut world = after_power_failure((50, "db0:keys=499"), shortened);
+    assert_eq!(world.look().primary, PrimaryState::Serving);
+    assert_eq!(world.verdict(R), ReplicaState::OnlyCopy);
+    let latest = after_power_failure(shortened, (50, "db0:keys=499")).look().latest.unwrap();
+    assert_eq!((latest.candidate.addr.as_str(), latest.covered.len()), (R, 0));
+}
+
+#[test]
 fn the_primary_waits_for_a_loading_member_unless_an_operator_restores_it() {
     let mut world = after_power_failure((0, ""), (100, "loading:1"));
     assert_eq!(world.look().primary, PrimaryState::Undecided);
