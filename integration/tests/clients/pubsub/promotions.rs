@@ -89,9 +89,10 @@ fn check_with_second_answer(answer: &'static str) {
     gate.lead_to(role.addr());
     assign_all(&proxy, new.addr());
     wait_subscribed(&new);
-    let mut numbers = 0..;
+    let mut number = 0;
     wait_until("the proxy has asked again", DEADLINE, || {
-        publish_and_expect(&mut publisher, &mut subscriber, &numbers.next().unwrap().to_string());
+        number += 1;
+        publish_and_expect(&mut publisher, &mut subscriber, &number.to_string());
         if role.recorded().len() > 1 { Ok(()) } else { Err(role.recorded()) }
     });
     publish_and_expect(&mut publisher, &mut subscriber, "last");
