@@ -126,6 +126,8 @@ pub(crate) struct Comparison {
     pub(crate) candidate: Result<Candidate, String>,
     /// Set if all members of the in-sync set have restarted, and the candidate has the latest writes.
     pub(crate) latest: Option<Latest>,
+    /// After such a restart, the members of which it is unknown whether their writes end before those of the primary.
+    pub(crate) unordered: BTreeSet<String>,
     /// Why the candidate does not take over by itself.
     pub(crate) obstacle: Option<String>,
     /// The process of the primary has ended, and the candidate takes over without the timer.
@@ -180,7 +182,9 @@ pub(crate) fn compare<'a>(scene: &'a Scene<'a>, lineage: &Lineage) -> Option<Com
     let addrs = || scene.group.servers.iter().map(|server| &server.addr);
     let extents = addrs().filter_map(|addr| Some((addr.clone(), it.extent(addr)?))).collect();
     let current = addrs().filter(|addr| it.currency(addr).is_ok()).cloned().collect();
+    let unordered = others.iter().map(|one| &one.addr).filter(|addr| it.is_unordered_member(addr));
     Some(Comparison {
+        unordered: unordered.cloned().collect(),
         rescuer: it.rescuer(&replicas),
         lineage: it.lineage,
         primary,

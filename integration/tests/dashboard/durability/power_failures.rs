@@ -4,6 +4,7 @@ use std::fs::{self, File};
 
 use integration::redis_server::RedisOptions;
 use integration::{DEADLINE, KeywayProxy, RedisServer, wait_until};
+use serde_json::json;
 
 use super::scene::Scene;
 
@@ -75,4 +76,59 @@ fn with_uneven_files_the_latest_writes_serve_and_the_other_file_is_kept() {
     assert_eq!(scene.ask("INCR {x}count"), ":1101");
     // The shortened file has more keys, but must not be recommended.
     scene.wait_problem("lacks. Save what you need");
+}
+
+#[test]
+fn files_without_an_order_get_no_remedy_that_may_lose_writes() {
+    let mut scene = start("on");
+    let keys = Vec::from_iter((0..100).map(|number| format!("{{x}}{number}")));
+    assert_eq!(scene.ask(&format!("MSET {} 1", keys.join(" 1 "))), "+OK");
+    // Each of these commands is longer than what a file loses at once.
+    assert_eq!(scene.ask(&format!("DEL {{x}}0 {{x}}{}", "n".repeat(600))), ":1");
+    assert_eq!(scene.ask(&format!("MSET {{x}}a 1 {{x}}b {}", "n".repeat(600))), "+OK");
+    let count = scene.servers[0].client().text(&["INFO", "keyspace"]);
+    scene.wait("the leader has seen the last write", |product| {
+        count.contains(&format!("keys={},", product["groups"][0]["servers"][0]["keys"]))
+    });
+    scene.servers[..2].iter_mut().for_each(RedisServer::kill);
+    // The primary loses only the last write. The replica has one key more, and its file cannot be compared after a rewrite.
+    shorten_file(&scene.servers[0]);
+    let replica = &mut scene.servers[1];
+    (0..2).for_each(|_| shorten_file(replica));
+    replica.restart_with(|_| server());
+    replica.client().command(&["BGREWRITEAOF"]);
+    wait_until("the file is rewritten", DEADLINE, || {
+        let info = replica.client().text(&["INFO", "persistence"]);
+        info.contains("aof_rewrite_in_progress:0").then_some(()).ok_or(info)
+    });
+    replica.restart_with(|_| server());
+    let run_id = replica.info("server", "run_id").unwrap();
+    scene.wait("the leader has seen the last process", |product| {
+        product["groups"][0]["servers"][1]["run_id"] == run_id
+    });
+    scene.servers[0].restart_with(|_| server());
+    let product = scene.wait("the order is unknown", |product| {
+        product["problems"].to_string().contains("Compare the ends of their append-only files")
+    });
+    assert!(!product["details"].to_string().contains("keyway admin promote"), "{product}");
+    let order = json!({"order": "synchronize", "addr": scene.servers[1].addr()});
+    scene.dashboard.confirm(&order).unwrap();
+    scene.wait_in_sync(1);
+    assert_eq!(scene.served("EXISTS {x}0 {x}1"), ":1");
+}
+
+#[test]
+fn a_member_with_an_append_only_file_serves_before_one_with_an_old_snapshot() {
+    for with_file in [0, 1] {
+        let options = |at| if at == with_file { server() } else { RedisServer::options() };
+        let mut scene = Scene::of_servers("on", "10m", KeywayProxy::options(), [0, 1].map(options));
+        assert_eq!(scene.ask("MSET {x}a old {x}b old {x}c old"), "+OK");
+        scene.servers[1 - with_file].client().command(&["SAVE"]);
+        assert_eq!(scene.ask("SET {x}a new"), "+OK");
+        assert_eq!(scene.ask("DEL {x}b"), ":1");
+        scene.servers[..2].iter_mut().for_each(RedisServer::kill);
+        (0..2).for_each(|at| scene.servers[at].restart_with(|_| options(at)));
+        assert!(scene.served("GET {x}a").ends_with("new"));
+        assert_eq!(scene.ask("EXISTS {x}b"), ":0");
+    }
 }

@@ -191,13 +191,16 @@ impl GroupFacts<'_> {
             return Problem::new(ProblemKind::LostPrimary, text).with_remedy(self.promotion(best));
         }
         let has_file = self.state(addr).is_some_and(|state| state.aof_bytes.is_some());
-        if has_file && self.keys(addr) >= self.keys(best) {
-            return self.uncertain_primary(best);
-        }
         // A few more keys may be those that the last writes have deleted.
         let is_unknown = has_file
             && !self.compared.extents.contains_key(best)
             && !is_clearly_more(self.keys(best), self.keys(addr));
+        if is_unknown && self.compared.unordered.contains(best) {
+            return self.unordered_files(best);
+        }
+        if has_file && self.keys(addr) >= self.keys(best) {
+            return self.uncertain_primary(best);
+        }
         let verdict = match is_unknown {
             true => "has restarted, and it is unknown which file has the latest writes",
             false => "has returned without all its data",
@@ -215,6 +218,16 @@ impl GroupFacts<'_> {
             true => problem.with_remedy(synchronization(best)),
             false => self.with_successor(problem),
         }
+    }
+
+    /// It has no remedy: either choice may lose durable writes, and only the files show which.
+    fn unordered_files(&self, best: &str) -> Problem {
+        let text = format!(
+            "all servers have restarted, and it is unknown whether the primary {} or {best} has the latest writes. Compare the ends of \
+             their append-only files. If that of {best} goes further, promote it. Otherwise synchronize it",
+            self.addr()
+        );
+        Problem::new(ProblemKind::LostPrimary, text)
     }
 
     /// A primary with an append-only file that may be complete.

@@ -66,6 +66,22 @@ impl Ends {
         self.replica.lead_over(self.primary)
     }
 
+    /// An estimate if only one of them has an append-only file: that is newer than any snapshot, unless it was lost.
+    fn of_unlike(primary: &ServerState, replica: &ServerState) -> Option<Self> {
+        let end = |own: &ServerState, other: &ServerState| {
+            let has_file = own.aof_bytes.is_some();
+            let bytes = if has_file { u64::MAX.into() } else { 0 };
+            let is_lost = has_file && own.keys.saturating_add(own.expired_keys) < other.keys / 2;
+            (!is_lost).then_some(DataEnd {
+                bytes,
+                deletions: 0,
+                is_rough: true,
+                is_converted: true,
+            })
+        };
+        Some(Self { replica: end(replica, primary)?, primary: end(primary, replica)? })
+    }
+
     /// The ends of uneven files as offsets. They are only known to be equal if both still have their stored sizes.
     fn estimated(self, stored: FileSizes, files: UnevenFiles) -> Self {
         if (self.replica.bytes, self.primary.bytes) == (0, 0) {
@@ -129,6 +145,11 @@ impl Comparing<'_> {
         })
     }
 
+    /// Whether all members have restarted, and nothing shows whether this one or the primary has the later writes.
+    pub(super) fn is_unordered_member(&self, addr: &str) -> bool {
+        self.has_restarted_with_all(addr) && self.ends(addr).is_none()
+    }
+
     /// Whether all members have restarted, and the primary has all writes of this one.
     pub(super) fn is_older_member(&self, addr: &str, primary: &ServerState) -> bool {
         self.first_ends(addr, primary).is_some_and(|ends| ends.primary.covers(ends.replica))
@@ -173,7 +194,10 @@ impl Comparing<'_> {
         })?;
         let primary = self.state(self.addr).filter(|state| !state.is_linked())?;
         let replica = self.state(addr).filter(|state| !state.is_linked())?;
-        if primary.aof_bytes.is_some() || replica.aof_bytes.is_some() {
+        if primary.aof_bytes.is_some() != replica.aof_bytes.is_some() {
+            return Ends::of_unlike(primary, replica);
+        }
+        if primary.aof_bytes.is_some() {
             let stored = known.file_sizes?;
             let ends = Ends {
                 replica: self.end_of_file(addr, stored.replica, stored.bases.1)?,
