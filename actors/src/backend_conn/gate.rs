@@ -89,6 +89,8 @@ struct Gate {
     keepers: Cell<usize>,
     busy: Cell<usize>,
     pace: Pace,
+    /// The position that its server has told last.
+    last_goal: RefCell<Option<keeper::Position>>,
     pools: RefCell<BTreeMap<BackendAddr, Rc<Pool<Conn>>>>,
 }
 

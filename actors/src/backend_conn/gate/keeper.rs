@@ -29,9 +29,12 @@ const LONG_TIME: Duration = Duration::from_secs(30);
 const EAGER_QUESTIONS: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
+/// How long a replaced primary may take to tell its position. After a failover, it does not answer.
+const OLD_PRIMARY_TIME: Duration = Duration::from_millis(500);
+
 /// A place in a replication stream.
 #[derive(Clone, Debug)]
-struct Position {
+pub(super) struct Position {
     id: String,
     offset: u64,
 }
@@ -43,7 +46,17 @@ impl Position {
         let has = |name, value| info_field(info, name) == Some(value);
         let is_unchanged =
             has("master_link_down_since_seconds", "-1") && has("slave_read_only", "1");
-        (has("role", "master") || is_unchanged).then_some(())?;
+        Self::of(info).filter(|_| has("role", "master") || is_unchanged)
+    }
+
+    /// From the INFO of a former primary that had this position. If it still has it, it has loaded no snapshot since, so its
+    /// current position includes all writes that it has executed.
+    fn continued(&self, info: &str) -> Option<Self> {
+        Self::of(info)
+            .filter(|_| info_field(info, "slave_read_only") == Some("1") && self.is_in(info))
+    }
+
+    fn of(info: &str) -> Option<Self> {
         let offset = info_field(info, "master_repl_offset")?.parse().ok()?;
         Some(Self { id: info_field(info, "master_replid")?.to_owned(), offset })
     }
@@ -178,11 +191,13 @@ impl Keeper {
 
     async fn confirm_in(&self, group: &Confirmers) -> Option<()> {
         let (server, run_id) = self.origin.clone();
-        let has_successor =
-            self.goal.borrow().is_some() && group.run_ids.contains_key(&group.primary);
+        let has_successor = group.run_ids.contains_key(&group.primary);
         let has_restarted = run_id.is_some() && group.run_ids.get(&server) != run_id.as_ref();
         if has_restarted || group.refuses_writes || !(group.primary == server || has_successor) {
             return None;
+        }
+        if group.primary != server {
+            timeout(OLD_PRIMARY_TIME, self.goal()).await.ok()??;
         }
         let replicas = Vec::from_iter(group.run_ids.iter().filter(|(addr, _)| **addr != server));
         if replicas.is_empty() {
@@ -249,7 +264,7 @@ impl Keeper {
                 Ok(_) if count < EAGER_QUESTIONS => {}
                 Ok(info) if !is_linked(&info) && self.is_lost(group, &goal).await => return None,
                 Ok(info) if info_field(&info, "master_replid") != Some(&goal.id) => {
-                    goal = self.renewed(&goal).await.unwrap_or(goal);
+                    goal = self.renewed(group, &goal).await.unwrap_or(goal);
                     sleep(PAUSE_MAX).await;
                 }
                 Ok(_) => {
@@ -266,7 +281,12 @@ impl Keeper {
         while self.goal.borrow().is_none() {
             let was_open = self.gate.pool(&server).is_open();
             match self.info(&server, run_id.as_ref(), "replication").await {
-                Ok(info) => drop(self.goal.replace(Some(Position::of_primary(&info)?))),
+                Ok(info) => {
+                    let mut last = self.gate.last_goal.borrow_mut();
+                    let goal =
+                        Position::of_primary(&info).or_else(|| last.as_ref()?.continued(&info))?;
+                    self.goal.replace(Some(last.insert(goal).clone()));
+                }
                 Err(error) if connect::is_script_running(&error) => sleep(PAUSE_MAX).await,
                 // A server may be slow, or close idle connections.
                 Err(error) if was_open || matches!(error, ClientError::Timeout(_)) => {}
@@ -296,11 +316,11 @@ impl Keeper {
         true
     }
 
-    /// The position of the server, if it has continued after a goal with a new id. A replica that has loaded a snapshot since
-    /// does not report the old id.
-    async fn renewed(&self, goal: &Position) -> Option<Position> {
-        let (server, run_id) = self.origin.clone();
-        let info = self.info(&server, run_id.as_ref(), "replication").await.ok()?;
+    /// The position of the current primary, if it has continued after a goal with a new id. A replica that has got the goal from it,
+    /// by a snapshot or under that id, does not report it under the old id.
+    async fn renewed(&self, group: &Confirmers, goal: &Position) -> Option<Position> {
+        let run_id = group.run_ids.get(&group.primary);
+        let info = self.info(&group.primary, run_id, "replication").await.ok()?;
         Position::of_primary(&info).filter(|current| current.id != goal.id && goal.is_in(&info))
     }
 
@@ -389,6 +409,18 @@ mod tests {
             assert_eq!(Position { id: id.into(), offset }.is_in(info), is_in, "{id} {offset}");
         }
         assert!(Position::of_primary(info).is_none());
+    }
+
+    #[test]
+    fn a_former_primary_has_a_position_unless_it_has_loaded_a_snapshot() {
+        let known = Position { id: "a".into(), offset: 40 };
+        for (earlier, is_read_only, offset) in [("a", 1, Some(90)), ("0", 1, None), ("a", 0, None)]
+        {
+            let info = format!(
+                "slave_read_only:{is_read_only}\r\nmaster_replid:b\r\nmaster_replid2:{earlier}\r\nmaster_repl_offset:90\r\nsecond_repl_offset:51\r\n"
+            );
+            assert_eq!(known.continued(&info).map(|it| it.offset), offset, "{info}");
+        }
     }
 
     #[test]
