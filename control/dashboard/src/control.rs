@@ -81,6 +81,8 @@ pub(crate) struct Control {
     pub(crate) replaceable: RefCell<BTreeSet<String>>,
     /// Servers in maintenance.
     pub(crate) maintained: RefCell<MaintainedServers>,
+    /// The server of each group that a request is taking out of use.
+    pub(crate) leaving: RefCell<BTreeMap<u16, String>>,
     /// What the Sentinels have.
     pub(crate) sentinels: Configuration,
 
@@ -123,6 +125,7 @@ impl Control {
             replicas: RefCell::default(),
             replaceable: RefCell::default(),
             maintained: RefCell::default(),
+            leaving: RefCell::default(),
             sentinels: Configuration::default(),
 
             standing: Standing::default(),

@@ -32,36 +32,46 @@ const RESTORE_SECONDS: u64 = 3600;
 /// How often the servers are looked at.
 const PERIOD: Duration = Duration::from_secs(1);
 
+/// Notes that a request takes a server out of use. Meanwhile no other server of its group can follow, and it is not promoted.
+struct Leaving<'c>(&'c Control, u16);
+
+impl<'c> Leaving<'c> {
+    fn note(control: &'c Control, group: &Group, addr: &str) -> Result<Self, Refusal> {
+        let id = group.id;
+        if let Some(other) = other_in_maintenance(control, group, addr) {
+            return Err(Refusal::new(format!(
+                "{addr} cannot be stopped now: {other} of group {id} is in maintenance; restart it first, or remove it from the group"
+            )));
+        }
+        if let Some(other) = control.leaving.borrow().get(&id) {
+            return Err(Refusal::new(format!(
+                "{addr} cannot be stopped now: another request begins the maintenance of {other} in group {id}"
+            )));
+        }
+        control.leaving.borrow_mut().insert(id, addr.to_owned());
+        Ok(Self(control, id))
+    }
+}
+
+impl Drop for Leaving<'_> {
+    fn drop(&mut self) {
+        self.0.leaving.borrow_mut().remove(&self.1);
+    }
+}
+
 /// Takes a server out of use. Returns what the operator can do now.
 pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String> {
     let group = control.read(|product| product.group_of_server(addr).cloned());
     let group = group.ok_or_else(|| Refusal::new(format!("no group has the server {addr}")))?;
     strict::check_spare(control, group.id, addr).await?;
-    if let Some(other) = other_in_maintenance(control, &group, addr) {
-        let text = format!(
-            "{addr} cannot be stopped now: {other} of group {} is in maintenance; restart it first, or remove it from \
-             the group",
-            group.id
-        );
-        return Err(Refusal::new(text).into());
-    }
+    let _leaving = Leaving::note(control, &group, addr)?;
+    // ORDER: this waits for a promotion that is being stored. Later ones see the note.
+    control.change(|product| product.idle_group(group.id).map(|_| Vec::new())).await?;
     let info = control.servers.info(addr).await;
     let info = info.map_err(|error| DashboardError::Server(format!("{addr}: {error}")))?;
-    let compared = control.comparison(group.id);
-    let is_only_copy = |one: Comparison| {
-        one.primary == PrimaryState::Lost
-            || one.replicas.contains(&(addr.to_owned(), ReplicaState::OnlyCopy))
-    };
-    if compared.is_some_and(is_only_copy) {
-        let text = format!(
-            "{addr} may have the only copy of some keys: solve the problem of group {} first",
-            group.id
-        );
-        return Err(Refusal::new(text).into());
-    }
-    let is_primary = group.servers.first().is_some_and(|first| first.addr == addr);
-    if is_primary {
-        histories::refresh(control, group.id).await;
+    histories::refresh(control, group.id).await;
+    check_other_copy(control, group.id, addr)?;
+    if control.primary(group.id).as_deref() == Some(addr) {
         let compared = control.comparison(group.id);
         let has_spare = compared
             .as_ref()
@@ -86,6 +96,13 @@ pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String> {
     if serves_reads {
         groups::set_replica_reads(control, Some(group.id), Some(addr), false).await?;
     }
+    // A failover may have begun meanwhile.
+    control.read(|product| product.idle_group(group.id).map(drop))?;
+    if control.primary(group.id).as_deref() == Some(addr) {
+        return Err(
+            Refusal::new(format!("{addr} has just become a primary: repeat the request")).into()
+        );
+    }
     let run_id = info.get("run_id").cloned().unwrap_or_default();
     let known = control.maintained.borrow().get(addr).map(|known| known.serves_reads);
     let serves_reads = serves_reads || known.unwrap_or_default();
@@ -102,6 +119,23 @@ pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String> {
     ))
 }
 
+/// Fails unless the primary is known to have the keys of a server.
+fn check_other_copy(control: &Control, group: u16, addr: &str) -> Result<(), Refusal> {
+    let has_keys = control.servers.last_state(addr).is_none_or(|state| state.keys > 0);
+    let is_only_copy = |one: Comparison| {
+        let is_replica = one.replicas.iter().any(|(other, _)| other == addr);
+        one.primary == PrimaryState::Lost
+            || (one.primary != PrimaryState::Serving && is_replica && has_keys)
+            || one.replicas.contains(&(addr.to_owned(), ReplicaState::OnlyCopy))
+    };
+    match control.comparison(group).is_some_and(is_only_copy) {
+        true => Err(Refusal::new(format!(
+            "{addr} may have the only copy of some keys: solve the problem of group {group} first"
+        ))),
+        false => Ok(()),
+    }
+}
+
 /// Accepts the next process of a primary that has keys, whatever it lacks. No replica takes over until then.
 pub(crate) async fn expect_restore(
     control: &Control,
@@ -116,7 +150,7 @@ pub(crate) async fn expect_restore(
             .map(|()| OrderResult::Done);
     }
     if let Some(reason) = crate::operations::sentinels::responsible(control) {
-        return Err(Refusal::new(format!("{reason}: remove them from the product first")).into());
+        return Err(Refusal::new(reason).into());
     }
     control.read(|product| {
         product.idle_group(group).and_then(|_| check_migrations(product, group, Cause::Planned))

@@ -108,10 +108,7 @@ pub(crate) async fn promote_planned(
     replica: &str,
     consent: Consent,
 ) -> Result<()> {
-    if control.maintained.borrow().contains_key(replica) {
-        let text = format!("{replica} is in maintenance and may be stopped: restart it first");
-        return Err(Refusal::new(text).into());
-    }
+    check_in_use(control, group, replica)?;
     control.check_successor(group, replica, consent).await?;
     strict::check_successor(control, group, replica).await?;
     let servers = control.read(|product| product.existing_group(group).cloned())?.servers;
@@ -121,6 +118,16 @@ pub(crate) async fn promote_planned(
     promote(control, group, replica, Cause::Planned).await.map(drop)
 }
 
+fn check_in_use(control: &Control, group: u16, replica: &str) -> Result<(), Refusal> {
+    let is_leaving = control.leaving.borrow().get(&group).is_some_and(|addr| addr == replica);
+    match is_leaving || control.maintained.borrow().contains_key(replica) {
+        true => Err(Refusal::new(format!(
+            "{replica} is in maintenance and may be stopped: restart it first"
+        ))),
+        false => Ok(()),
+    }
+}
+
 /// Promotes a replica. Unless the promotion is planned, the writes that the replica has not received may be lost.
 pub(crate) async fn promote(
     control: &Control,
@@ -128,7 +135,13 @@ pub(crate) async fn promote(
     replica: &str,
     cause: Cause,
 ) -> Result<Promoted> {
-    control.change_one(|product| begin_promotion(product, group, replica, cause)).await?;
+    let begun = |product: &Product| {
+        if cause == Cause::Planned {
+            check_in_use(control, group, replica)?;
+        }
+        begin_promotion(product, group, replica, cause)
+    };
+    control.change_one(begun).await?;
     let promoting = Promoting::note(control, group);
     let promoted = match begin(control, group, replica, cause).await {
         Ok(promoted) => finish(control, group).await.map(|()| promoted),
@@ -378,7 +391,12 @@ async fn complete(control: &Control, group: u16) -> Result<()> {
     if state_of(control, group) == PromotingState::Prepared {
         let new = promoted_replica(control, group);
         make_primary(control, group, &new).await?;
-        control.change_one(|product| continue_promotion(product, group)).await?;
+        let is_failover = control.losses.is_accepted(group);
+        let switched = |product: &Product| {
+            let left = is_failover.then(|| product.without_last_partner(group, &new)).flatten();
+            Ok(Vec::from_iter([continue_promotion(product, group)?].into_iter().chain(left)))
+        };
+        control.change(switched).await?;
         info!(control.log, "a replica was promoted"; "group" => group, "primary" => new);
     }
     source_users::admit_new_primary(control, group).await;

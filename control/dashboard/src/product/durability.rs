@@ -161,6 +161,20 @@ impl Product {
         })
     }
 
+    /// With `strict`, takes a failed primary out of its set if only its successor stays. So proxies refuse the writes that they
+    /// have held. Otherwise the successor would execute them, and nobody could confirm them.
+    pub(crate) fn without_last_partner(
+        &self,
+        group: u16,
+        successor: &str,
+    ) -> Option<ProductChange> {
+        let (mut next, mut set) = (self.durability.clone(), self.durability.set_of(group));
+        set.members.remove(self.primary(group)?)?;
+        let is_last = next.mode == DurabilityMode::Strict && set.members.keys().eq([successor]);
+        next.replace(group, set);
+        is_last.then_some(ProductChange::Durability(next))
+    }
+
     /// Refuses changes after which a failover could lose acknowledged writes, and takes removed servers out of their sets.
     pub(crate) fn keep_durable(
         &self,
