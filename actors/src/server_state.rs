@@ -7,6 +7,7 @@ pub mod connection_name;
 pub mod expected_primaries;
 pub(crate) mod idle_conns;
 pub mod in_sync;
+pub mod primary_losses;
 pub mod probes;
 pub(crate) mod slot_owners;
 pub(crate) mod turns;

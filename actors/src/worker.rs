@@ -50,6 +50,7 @@ use crate::server_state::busy_servers::BusyServers;
 use crate::server_state::connection_name::ConnectionName;
 use crate::server_state::expected_primaries::ExpectedPrimaries;
 use crate::server_state::in_sync::InSyncSets;
+use crate::server_state::primary_losses::PrimaryLosses;
 use crate::server_state::turns::MoveTurns;
 use crate::stats::refusals::Refusals;
 use crate::stats::slow_log::{BackendNames, SlowLog};
@@ -113,6 +114,8 @@ pub struct Shared {
     pub lease: Lease,
     /// The processes that may be used as primaries.
     pub expected_primaries: ExpectedPrimaries,
+    /// Whether a primary has failed since some moment.
+    pub primary_losses: Arc<PrimaryLosses>,
     /// The servers that must confirm writes.
     pub in_sync: InSyncSets,
     /// The name of the connections to servers.
@@ -212,6 +215,7 @@ impl Shared {
             handshakes_failed: AtomicU64::new(0),
             lease: Lease::endless(started),
             expected_primaries: ExpectedPrimaries::default(),
+            primary_losses: Arc::default(),
             in_sync: InSyncSets::default(),
             connection_name: ConnectionName::default(),
             placement: SharedPlacement::default(),

@@ -92,13 +92,15 @@ impl Handler<ConnectFinished> for BackendConnActor {
                 *self.status.last_failure.borrow_mut() = Some(failure.to_string());
                 self.status.is_password_refused.set(failure.is_password_refused());
                 self.refusal = connect::answer_to_requests(&failure);
+                let has_ended =
+                    matches!(failure, ClientError::Restarted) || failure.is_connection_refused();
+                if has_ended && target.role == BackendRole::Primary {
+                    self.worker.shared.primary_losses.note();
+                }
                 // A server that answers with an error has no outage. Other failures neither begin nor end one.
                 let is_out = self.status.hold_end_ms.get().is_some();
-                self.note_outage(match failure {
-                    ClientError::Restarted => true,
-                    ClientError::Refused { .. } => false,
-                    _ => is_out || failure.is_connection_refused(),
-                });
+                let has_answered = matches!(failure, ClientError::Refused { .. });
+                self.note_outage(has_ended || (is_out && !has_answered));
                 suspect_slots(&self.worker);
                 self.schedule_attempt(ctx);
             }

@@ -6,16 +6,18 @@
 use std::cell::{Cell, RefCell};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::rc::Rc;
 use std::time::Duration;
 
-use command::{Command, CommandId, CommandTable, Policy, Protocol, TopicKind};
+use command::{Command, CommandId, CommandTable, Effect, Policy, Protocol, TopicKind};
 use config::Config;
 
 use crate::audit::AuditEntry;
 use crate::auth::login::Login;
 use crate::message::client_error::CloseReason;
 use crate::message::conn_mode::TrackingId;
+use crate::server_state::primary_losses::PrimaryLosses;
 
 /// A client that has sent nothing for this long is idle. A new session costs less than one request per second.
 const IDLE_MS: u64 = 10_000;
@@ -119,6 +121,8 @@ pub(crate) struct ClientRecord {
     pub(crate) database: Cell<u16>,
     pub(crate) protocol: Cell<Protocol>,
     pub(crate) last_command: Cell<Option<CommandId>>,
+    /// The mark of [`PrimaryLosses`] at its first write that no WAIT has confirmed.
+    pub(crate) unconfirmed_since: Cell<Option<NonZeroU64>>,
     pub(crate) topics: Cell<TopicCounts>,
     /// Whether the client receives the requests of all clients.
     pub(crate) is_monitor: Cell<bool>,
@@ -175,6 +179,7 @@ impl ClientRecord {
             database: Cell::default(),
             protocol: Cell::default(),
             last_command: Cell::default(),
+            unconfirmed_since: Cell::default(),
             topics: Cell::default(),
             is_monitor: Cell::default(),
             tracking: Cell::default(),
@@ -195,6 +200,18 @@ impl ClientRecord {
             lingering_ms: Cell::default(),
             is_addressed: Cell::default(),
             is_closing: Cell::default(),
+        }
+    }
+
+    /// Notes a request. An unknown command may write.
+    #[inline]
+    pub(crate) fn note_command(&self, command: Option<&Command>, losses: &PrimaryLosses) {
+        if let Some(command) = command {
+            self.last_command.set(Some(command.id()));
+        }
+        let may_write = |it: &Command| !it.is_readonly() && it.effect() == Effect::Write;
+        if self.unconfirmed_since.get().is_none() && command.is_none_or(may_write) {
+            self.unconfirmed_since.set(Some(losses.mark()));
         }
     }
 

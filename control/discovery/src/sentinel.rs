@@ -32,8 +32,9 @@ mod watch;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use ::actors::server_state::primary_losses::PrimaryLosses;
 use ::actors::topology::{QuerySlots, TopologyActor};
-use ::actors::worker::Settings;
+use ::actors::worker::{Settings, Shared};
 use actix::prelude::*;
 use routing::BackendAddr;
 use slog::{Logger, info};
@@ -85,6 +86,7 @@ struct PrimariesFound {
 /// See the module.
 pub struct SentinelActor {
     settings: Arc<Settings>,
+    losses: Arc<PrimaryLosses>,
     topology: Addr<TopologyActor>,
     servers: Vec<BackendAddr>,
     watch: Option<Watch>,
@@ -97,9 +99,10 @@ pub struct SentinelActor {
 impl SentinelActor {
     /// An actor that watches no Sentinel yet.
     #[must_use]
-    pub fn new(settings: Arc<Settings>, topology: Addr<TopologyActor>, log: Logger) -> Self {
+    pub fn new(shared: &Shared, topology: Addr<TopologyActor>, log: Logger) -> Self {
         let (servers, primaries) = (Vec::new(), Primaries::new());
-        Self { settings, topology, servers, watch: None, watches: 0, primaries, log }
+        let (settings, losses) = (Arc::clone(&shared.settings), Arc::clone(&shared.primary_losses));
+        Self { settings, losses, topology, servers, watch: None, watches: 0, primaries, log }
     }
 
     /// Replaces the watch and forgets the primaries.
@@ -117,6 +120,7 @@ impl SentinelActor {
             number: self.watches,
             servers: self.servers.clone(),
             settings: Arc::clone(&self.settings),
+            losses: Arc::clone(&self.losses),
             topology: self.topology.clone(),
             log: self.log.clone(),
         })));

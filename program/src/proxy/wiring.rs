@@ -320,8 +320,7 @@ async fn follow_sentinels(
     topology: &Addr<TopologyActor>,
     log: &Logger,
 ) -> anyhow::Result<Addr<SentinelActor>> {
-    let settings = Arc::clone(&shared.settings);
-    let sentinels = SentinelActor::new(settings, topology.clone(), log.clone()).start();
+    let sentinels = SentinelActor::new(shared, topology.clone(), log.clone()).start();
     if !servers.is_empty() {
         sentinels.send(WatchSentinels { servers }).await?;
     }

@@ -149,7 +149,11 @@ async fn has_changed(servers: &Servers, since: &ServerList) -> Result<bool, Fail
 }
 
 /// Whether a command has failed because a node of a Redis Cluster has become a replica. The servers have then changed.
-async fn follow_failover(servers: &Servers, list: &ServerList, merged: &Merged) -> bool {
+async fn follow_failover<T>(
+    servers: &Servers,
+    list: &ServerList,
+    merged: &Result<T, Failure>,
+) -> bool {
     match merged {
         Err(Failure::Server(error) | Failure::Partial(error)) => {
             servers.follow_failover(list, error).await

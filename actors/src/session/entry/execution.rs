@@ -49,9 +49,7 @@ impl Stage for Statistics {
             let sender = (client.record.database.get(), client.record.peer);
             worker.shared.monitors.report(sender, planned.command, args);
         }
-        if let Some(command) = planned.command {
-            client.record.last_command.set(Some(command.id()));
-        }
+        client.record.note_command(planned.command, &worker.shared.primary_losses);
         Outcome::Continue
     }
 }

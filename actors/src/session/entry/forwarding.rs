@@ -139,7 +139,7 @@ fn enter_series(
     }
     worker.counters.count_calls(Some(command), count);
     filter.count(count);
-    session.client.record.last_command.set(Some(command.id()));
+    session.client.record.note_command(Some(command), &worker.shared.primary_losses);
     (count > 0).then_some(position)
 }
 

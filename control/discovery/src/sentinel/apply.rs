@@ -31,6 +31,7 @@ pub(super) async fn apply(context: &WatchContext, primaries: &Primaries) -> bool
         info!(context.log, "sentinels replaced a primary"; "group" => group, "old" => %old,
             "new" => %new);
     }
+    context.losses.note();
     match context.topology.send(SwitchPrimaries(switches)).await {
         Ok(Ok(_)) => true,
         Ok(Err(error)) => {

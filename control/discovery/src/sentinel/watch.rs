@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Addr;
+use actors::server_state::primary_losses::PrimaryLosses;
 use actors::topology::TopologyActor;
 use actors::worker::Settings;
 use net::client::within;
@@ -65,6 +66,7 @@ pub(super) struct WatchContext {
     pub(super) number: u64,
     pub(super) servers: Vec<BackendAddr>,
     pub(super) settings: Arc<Settings>,
+    pub(super) losses: Arc<PrimaryLosses>,
     pub(super) topology: Addr<TopologyActor>,
     pub(super) log: Logger,
 }

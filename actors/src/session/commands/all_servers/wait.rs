@@ -14,6 +14,8 @@
 mod marker;
 mod offsets;
 
+use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -25,12 +27,16 @@ use tokio::time::Instant;
 
 use super::{Failure, Merged, PASSES_MAX, encoded, follow_failover};
 use crate::client::blocked_clients::Unblock;
+use crate::client::record::ClientRecord;
 use crate::message::client_error::RequestFailure;
 use crate::servers::survey::survey;
 use crate::servers::{Conversation, Servers};
 use crate::session::commands::{Call, OnDisconnect, parse_integer};
+use crate::worker::Shared;
 
 const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+const MAY_BE_LOST: &str =
+    "ERR a primary has failed since an earlier write of this connection, which may be lost";
 
 /// Longer time limits are treated like none.
 const LIMIT_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
@@ -53,23 +59,62 @@ pub(super) fn wait(call: &mut Call<'_>) {
         Ok(goal) => goal,
         Err(text) => return call.merge(OnDisconnect::Finish, async { Err(Failure::Text(text)) }),
     };
-    let servers = call.servers();
+    let waiter = Waiter {
+        servers: call.servers(),
+        record: Rc::clone(&call.client.record),
+        shared: Arc::clone(&call.worker.shared),
+    };
     // EXEC runs the commands of its transaction, which never block.
     if call.client.record.last_command.get() != Some(call.command.id()) {
-        let counted = async move { count(&servers, goal.at_once()).await };
+        let counted = async move { waiter.reply(goal.at_once()).await };
         return call.merge(OnDisconnect::Finish, counted);
     }
     let mut blocked = call.worker.shared.blocked_clients.add(call.client.record.id);
     blocked.record_blocked();
     call.merge(OnDisconnect::Cancel, async move {
         tokio::select! {
-            merged = count(&servers, goal) => merged,
+            merged = waiter.reply(goal) => merged,
             how = blocked.unblocked() => match how == Unblock::Error {
                 true => Err(Failure::Text(UNBLOCKED)),
-                false => count(&servers, goal.at_once()).await,
+                false => waiter.reply(goal.at_once()).await,
             },
         }
     });
+}
+
+/// A client that waits.
+struct Waiter {
+    servers: Servers,
+    record: Rc<ClientRecord>,
+    shared: Arc<Shared>,
+}
+
+impl Waiter {
+    /// The counts, unless they may lack a write of the client. That is reported once.
+    async fn reply(&self, goal: Goal) -> Merged {
+        let (counts, since) = (count(&self.servers, goal).await?, &self.record.unconfirmed_since);
+        let has_failed = since.get().is_some_and(|mark| mark != self.shared.primary_losses.mark());
+        // Durable writes survive that.
+        if has_failed && !self.shared.in_sync.is_on() {
+            since.take();
+            return Err(Failure::Text(MAY_BE_LOST));
+        }
+        if counts
+            .iter()
+            .zip(goal.local.into_iter().chain([goal.replicas]))
+            .all(|(count, wanted)| *count >= wanted)
+        {
+            since.take();
+        }
+        let mut merged = Vec::new();
+        if goal.local.is_some() {
+            resp::encode::array_header(&mut merged, counts.len());
+        }
+        for count in counts {
+            resp::encode::integer(&mut merged, count);
+        }
+        Ok(merged)
+    }
 }
 
 impl Goal {
@@ -142,8 +187,8 @@ fn decoded(reply: Bytes) -> Result<Value, Failure> {
     }
 }
 
-/// The reply for the client. A failover in a Redis Cluster repeats the command.
-async fn count(servers: &Servers, goal: Goal) -> Merged {
+/// A failover in a Redis Cluster repeats the command.
+async fn count(servers: &Servers, goal: Goal) -> Result<Counts, Failure> {
     let mut passes = 1;
     loop {
         // A node that imports its first slot has writes too, but is not in the slot table.
@@ -156,7 +201,7 @@ async fn count(servers: &Servers, goal: Goal) -> Merged {
     }
 }
 
-async fn minimum(servers: &Servers, all: Vec<BackendAddr>, goal: Goal) -> Merged {
+async fn minimum(servers: &Servers, all: Vec<BackendAddr>, goal: Goal) -> Result<Counts, Failure> {
     let mut running = JoinSet::new();
     for server in all {
         let servers = servers.clone();
@@ -177,13 +222,5 @@ async fn minimum(servers: &Servers, all: Vec<BackendAddr>, goal: Goal) -> Merged
             None => counts,
         });
     }
-    let (least, mut merged) =
-        (least.ok_or(Failure::Proxy(RequestFailure::SlotOffline))?, Vec::new());
-    if goal.local.is_some() {
-        resp::encode::array_header(&mut merged, least.len());
-    }
-    for count in least {
-        resp::encode::integer(&mut merged, count);
-    }
-    Ok(merged)
+    least.ok_or(Failure::Proxy(RequestFailure::SlotOffline))
 }

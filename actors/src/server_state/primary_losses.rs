@@ -1,0 +1,21 @@
+//! Counts the signs that a primary has failed: a refused connection, another process, or a failover. Writes from before such a sign
+//! may be lost, so WAIT does not confirm them. On a plain server, their connection would have ended.
+
+use std::num::NonZeroU64;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct PrimaryLosses(AtomicU64);
+
+impl PrimaryLosses {
+    /// Notes a sign, before another process gets the requests of that primary.
+    pub fn note(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// A value that changes with each sign.
+    pub(crate) fn mark(&self) -> NonZeroU64 {
+        NonZeroU64::MIN.saturating_add(self.0.load(Ordering::Relaxed))
+    }
+}
