@@ -13,6 +13,7 @@
 //! |-------------------|----------------------|---------------------------------------------------|
 //! | `AddRouter`       | wiring               | the router takes part in every later round        |
 //! | `FillSlots`       | admin server, membership | a round, after the earlier ones               |
+//! | `UpdateSlots`     | admin server         | a fill of a dashboard: holds only slots that change |
 //! | `BeginMigration`  | admin server         | a fill; refused if servers would migrate in a cycle |
 //! | `SwitchPrimaries` | SentinelActor        | a fill of the slots of replaced primaries         |
 //! | `LockSlots`       | membership           | a fill that locks all slots: requests wait        |
@@ -47,6 +48,7 @@ mod plan;
 mod replacement;
 mod round;
 mod rules;
+mod update;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -67,6 +69,7 @@ use self::replacement::Frozen;
 pub use self::replacement::{Freeze, Predecessor, Thaw};
 use self::round::{run_round, save_slots};
 pub use self::rules::SetRules;
+pub use self::update::UpdateSlots;
 use crate::router::RouterActor;
 
 /// The maximum number of fills that wait for the current one.
@@ -232,6 +235,7 @@ struct Round {
 /// The request that a round carries out.
 enum Order {
     Fill(FillSlots),
+    Update(UpdateSlots),
     Begin(FillSlots),
     Switch(Vec<PrimarySwitch>),
     Lock(LockSlots),
@@ -418,8 +422,9 @@ impl TopologyActor {
             && let Some((order, answer)) = self.next_order()
         {
             // A fill without slots only ends the process that this one replaces.
-            let is_due =
-                self.is_unsaved || (matches!(order, Order::Fill(_)) && self.predecessor.is_some());
+            let is_due = self.is_unsaved
+                || (matches!(order, Order::Fill(_) | Order::Update(_))
+                    && self.predecessor.is_some());
             match Plan::of(&self.table, order) {
                 Ok(plan) if plan.changes_nothing() && !is_due => {
                     let lock = plan.lock.unwrap_or_default();
@@ -455,8 +460,9 @@ impl TopologyActor {
         if let Some(rules) = &plan.rules {
             table.set_rules(rules.as_ref().clone());
         }
+        let timeout = plan.give_up_after.unwrap_or(self.timeout).min(self.timeout);
         let round = Round { epoch: self.epoch, table, plan, answer };
-        let (me, routers, timeout) = (ctx.address(), self.routers.clone(), self.timeout);
+        let (me, routers) = (ctx.address(), self.routers.clone());
         let (save, log, slots) = (self.save.clone(), self.log.clone(), Arc::clone(&self.held));
         let predecessor = self.predecessor.take();
         net::spawn(async move {

@@ -7,7 +7,7 @@
 //! While a slot reverses its migration, it is locked and its old direction stays reserved: if the
 //! reversal is cancelled, the slot migrates in the old direction again.
 //!
-//! Dashboards send `FillSlots`, which this check never refuses.
+//! This check never refuses the fills of dashboards.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,6 +67,7 @@ impl TopologyActor {
                     closes_cycle(&self.table, &self.reversing, &change.migrating)
                 }
                 Order::Fill(_)
+                | Order::Update(_)
                 | Order::Switch(_)
                 | Order::Lock(_)
                 | Order::Shared(_)

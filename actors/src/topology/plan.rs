@@ -1,5 +1,6 @@
 //! Computes the new assignments of a round from its order and the current table.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,9 @@ use routing::placement::RuleSet;
 use routing::slot_lock::{LockOrder, LockState};
 use routing::{BackendAddr, SlotAssignment, SlotId, SlotLock, SlotSource, SlotTable};
 
-use super::{ChangeLock, FillError, FillSlots, Order, PrimarySwitch, SWITCH_DRAIN_TIMEOUT};
+use super::{
+    ChangeLock, FillError, FillSlots, Order, PrimarySwitch, SWITCH_DRAIN_TIMEOUT, UpdateSlots,
+};
 
 /// See the module.
 #[derive(Debug)]
@@ -22,6 +25,8 @@ pub(super) struct Plan {
     pub(super) rules: Option<Arc<RuleSet>>,
     /// When the connections of requests in flight are closed; `None`: never.
     pub(super) cut_off_after: Option<Duration>,
+    /// A time limit of its own.
+    pub(super) give_up_after: Option<Duration>,
     /// A fill that follows, and whose limit applies to its own servers.
     pub(super) limited_by: Option<FillSlots>,
     /// The table is saved before the update takes effect instead of after it.
@@ -62,6 +67,21 @@ impl Plan {
                 let locks = (!table.locks().is_empty()).then(|| table.locks_without(&slots));
                 Self { locks, ..Self::plain(fill.changes, fill.cut_off_after) }
             }
+            Order::Update(UpdateSlots { changes, give_up_after }) => {
+                let all = Self::of(table, Order::Fill(FillSlots { changes, cut_off_after: None }))?;
+                let is_changed =
+                    |(slot, new): &&(SlotId, SlotAssignment)| table.assignment(*slot) != new;
+                let changed = BTreeSet::from_iter(
+                    all.changes.iter().filter(is_changed).map(|(slot, _)| *slot),
+                );
+                let changes = all
+                    .changes
+                    .iter()
+                    .filter(|(slot, _)| changed.contains(slot))
+                    .cloned()
+                    .collect();
+                Self { changes, give_up_after, ..all }
+            }
             Order::Switch(switches) => {
                 let locks = (!table.locks().is_empty())
                     .then(|| table.locks_after(|assignment| switched_one(assignment, &switches)));
@@ -89,6 +109,7 @@ impl Plan {
             rules: None,
             limited_by: None,
             cut_off_after,
+            give_up_after: None,
             is_saved_first,
         }
     }

@@ -35,6 +35,9 @@ pub const UPDATE_HEADER: &str = "keyway-update";
 /// The header with the time in milliseconds after which a slot update closes connections with requests in flight.
 pub const CUT_OFF_HEADER: &str = "keyway-cut-off";
 
+/// The header with the time in milliseconds after which it fails instead, and changes nothing.
+pub const GIVE_UP_HEADER: &str = "keyway-give-up";
+
 const STATUS_OK: u16 = 200;
 
 /// The status of a refused request. The body contains the cause.
@@ -190,7 +193,7 @@ impl AuthenticatedClient {
     }
 
     /// Fills slots with a numbered update. With `cut_off_after`, it does not wait longer for requests in flight, but
-    /// closes their connections: their server hangs.
+    /// closes their connections: their server hangs. With `give_up_after`, it fails then.
     ///
     /// # Errors
     /// The request failed.
@@ -199,14 +202,16 @@ impl AuthenticatedClient {
         body: Vec<u8>,
         (epoch, sequence): (u64, u64),
         announcement: &Announcement,
-        cut_off_after: Option<Duration>,
+        [cut_off_after, give_up_after]: [Option<Duration>; 2],
     ) -> Result<Bytes, ApiError> {
         let announcement = serde_json::to_string(announcement).map_err(|_| ApiError::Body)?;
         let request = self.request(Method::PUT, "fillslots/{xauth}");
         let request = request.insert_header((GENERATION_HEADER, announcement));
         let mut request = request.insert_header((UPDATE_HEADER, format!("{epoch}-{sequence}")));
-        if let Some(limit) = cut_off_after {
-            request = request.insert_header((CUT_OFF_HEADER, limit.as_millis().to_string()));
+        for (name, limit) in [(CUT_OFF_HEADER, cut_off_after), (GIVE_UP_HEADER, give_up_after)] {
+            if let Some(limit) = limit {
+                request = request.insert_header((name, limit.as_millis().to_string()));
+            }
         }
         successful(send(request, body, WRITE_TIMEOUT).await?)
     }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use actix_web::web::Payload;
 use actix_web::{HttpRequest, web};
-use actors::topology::{BeginMigration, FillSlots};
-use admin_api::client::{CUT_OFF_HEADER, UPDATE_HEADER};
+use actors::topology::{BeginMigration, FillSlots, UpdateSlots};
+use admin_api::client::{CUT_OFF_HEADER, GIVE_UP_HEADER, UPDATE_HEADER};
 use admin_api::{UpdateOrder, slots};
 use discovery::sentinel::{RewatchSentinels, SENTINELS_MAX, WatchSentinels};
 use mover::{AwaitSlots, MoverError};
@@ -105,7 +105,11 @@ pub(crate) async fn fill_slots(
     if let Some(number) = request.headers().get(UPDATE_HEADER) {
         order.note(number.to_str().unwrap_or_default()).map_err(refused)?;
     }
-    let fill = FillSlots { changes, cut_off_after: cut_off(&request)? };
+    let fill = FillSlots { changes, cut_off_after: time_in(&request, CUT_OFF_HEADER)? };
+    let give_up_after = time_in(&request, GIVE_UP_HEADER)?;
+    if fill.cut_off_after.is_some() {
+        admin.shared.primary_losses.note();
+    }
     // The slots must not be used with other rules, so they are only sent afterwards.
     let rules = announcement.as_ref().and_then(|it| it.placement.as_ref());
     if placement::follow(rules, Some(&fill), &admin).await?
@@ -126,6 +130,9 @@ pub(crate) async fn fill_slots(
     let filled = async {
         if forms.iter().any(|form| form.refuse_cycle) {
             admin.topology.send(BeginMigration(fill)).timeout(FILL_TIMEOUT).await
+        } else if announcement.is_some() && fill.cut_off_after.is_none() {
+            let update = UpdateSlots { changes: fill.changes, give_up_after };
+            admin.topology.send(update).timeout(FILL_TIMEOUT).await
         } else {
             admin.topology.send(fill).timeout(FILL_TIMEOUT).await
         }
@@ -140,11 +147,11 @@ pub(crate) async fn fill_slots(
     after_fill(announcement, &admin).await
 }
 
-/// After which time connections with requests in flight are closed; `None`: their replies are awaited.
-fn cut_off(request: &HttpRequest) -> Result<Option<Duration>, Refusal> {
-    let Some(value) = request.headers().get(CUT_OFF_HEADER) else { return Ok(None) };
+/// The time in a header with milliseconds.
+fn time_in(request: &HttpRequest, header: &str) -> Result<Option<Duration>, Refusal> {
+    let Some(value) = request.headers().get(header) else { return Ok(None) };
     let limit = value.to_str().ok().and_then(|text| text.parse().ok()).map(Duration::from_millis);
-    let limit = limit.ok_or_else(|| Refusal::new(format!("invalid header `{CUT_OFF_HEADER}`")))?;
+    let limit = limit.ok_or_else(|| Refusal::new(format!("invalid header `{header}`")))?;
     Ok(Some(limit.min(FILL_TIMEOUT)))
 }
 

@@ -99,6 +99,8 @@ pub(crate) struct Patience {
     pub(crate) limit: Duration,
     /// Connections with requests in flight are closed after this time, because their server hangs.
     pub(crate) cut_off_after: Option<Duration>,
+    /// The proxy stops waiting for them after this time, and changes nothing.
+    pub(crate) give_up_after: Option<Duration>,
 }
 
 /// The proxies of a product.
@@ -186,7 +188,7 @@ impl Proxies {
         proxy: &Proxy,
         slots: &[SlotForm],
         next_number: impl Fn() -> (u64, u64),
-        Patience { limit, cut_off_after }: Patience,
+        Patience { limit, cut_off_after, give_up_after }: Patience,
     ) -> Result<(), String> {
         let client = self.client(proxy);
         let announcement = self.announcement.borrow().clone();
@@ -197,7 +199,12 @@ impl Proxies {
             let body = admin_api::durability::join(slots, &self.durability.borrow())
                 .map_err(|error| error.to_string())?;
             let patience = REPEAT_PERIOD.min(deadline - Instant::now());
-            let sent = client.fill_in_order(body, next_number(), &announcement, cut_off_after);
+            let sent = client.fill_in_order(
+                body,
+                next_number(),
+                &announcement,
+                [cut_off_after, give_up_after],
+            );
             match blocked::wait(self, proxy, patience, sent).await {
                 Some(Err(ApiError::Http(HttpError::Response(_))))
                     if lost_conns < LOST_CONNS_MAX =>

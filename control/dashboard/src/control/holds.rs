@@ -6,16 +6,24 @@ use slog::warn;
 
 use super::updates::LOCK;
 use super::{Control, all_slots};
+use crate::clients::proxies::Patience;
 use crate::error::Result;
 use crate::product::copies::set_held;
+
+/// How long the clients of all groups wait for the requests in flight to a slow one.
+const DRAIN_MAX: Duration = Duration::from_secs(1);
 
 impl Control {
     /// Locks slots on all proxies. If one does not accept that, all release them again.
     pub(crate) async fn hold(&self, slots: &[u16]) -> Result<()> {
+        self.hold_within(slots, LOCK).await
+    }
+
+    async fn hold_within(&self, slots: &[u16], patience: Patience) -> Result<()> {
         self.check_current()?;
         set_held(&mut self.product.borrow_mut(), slots, true);
         self.announce();
-        let locked = self.fill_within(slots, LOCK, Duration::ZERO).await;
+        let locked = self.fill_within(slots, patience, Duration::ZERO).await;
         if locked.is_err() {
             self.release(slots).await;
         }
@@ -30,7 +38,7 @@ impl Control {
     /// Holds all slots for a step. The requests in flight and blocking commands have ended before it begins.
     pub(crate) async fn holding_all<T>(&self, step: impl Future<Output = T>) -> Result<T> {
         let _turn = self.updates.holding_all.lock().await;
-        self.hold(&all_slots()).await?;
+        self.hold_within(&all_slots(), Patience { give_up_after: Some(DRAIN_MAX), ..LOCK }).await?;
         let result = step.await;
         self.release(&all_slots()).await;
         Ok(result)

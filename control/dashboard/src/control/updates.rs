@@ -26,13 +26,16 @@ use crate::error::{DashboardError, Result};
 use crate::product::ProductChange;
 
 /// The timeout for locking slots. Clients of the other proxies wait for so long if one proxy hangs.
-pub(super) const LOCK: Patience = Patience { limit: Duration::from_secs(3), cut_off_after: None };
+const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const LOCK: Patience =
+    Patience { limit: LOCK_TIMEOUT, cut_off_after: None, give_up_after: Some(LOCK_TIMEOUT) };
 
 /// The same if the server of the slots does not answer.
 const LOCK_OF_LOST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for other updates. A proxy waits for the requests in flight, up to its `fill_timeout`.
-const FILL: Patience = Patience { limit: Duration::from_secs(15), cut_off_after: None };
+const FILL: Patience =
+    Patience { limit: Duration::from_secs(15), cut_off_after: None, give_up_after: None };
 
 /// What a leader has sent to the proxies.
 #[derive(Default)]
@@ -61,7 +64,8 @@ impl Control {
         self.apply(new);
         let (patience, lease_limit) = match cut_off_after {
             Some(_) => {
-                let patience = Patience { limit: LOCK_OF_LOST_TIMEOUT, cut_off_after };
+                let patience =
+                    Patience { limit: LOCK_OF_LOST_TIMEOUT, cut_off_after, give_up_after: None };
                 (patience, self.leases.time_to_end())
             }
             None => (LOCK, Duration::ZERO),
