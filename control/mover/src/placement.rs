@@ -226,7 +226,9 @@ impl<'f> RuleFleet<'f> {
         let plan = change.plan(&self.reports).await?;
         if is_meant {
             confirm(plan.risk.as_ref().filter(|_| !request.is_confirmed))?;
-            change.run(&plan, &self.reports, async |set| self.set(set).await).await?;
+            change
+                .run((&plan, request.is_confirmed), &self.reports, async |set| self.set(set).await)
+                .await?;
         }
         Ok(plan)
     }

@@ -172,6 +172,7 @@ impl RuleChange<'_> {
             .into_iter()
             .chain(wait)
             .chain(gathering)
+            .chain(found.risk_of_hidden())
             .reduce(|first, second| format!("{first}; {second}"));
         Ok(plan)
     }
@@ -197,13 +198,13 @@ impl RuleChange<'_> {
             .collect()
     }
 
-    /// Makes the change. `set` stores rules, and returns when all proxies use them.
+    /// Makes the change. `set` stores rules, and returns when all proxies use them. `is_confirmed`: the operator accepts risks.
     ///
     /// # Errors
     /// Why the rules were not changed, or are still pending.
     pub async fn run(
         &self,
-        plan: &RuleChangePlan,
+        (plan, is_confirmed): (&RuleChangePlan, bool),
         proxies: &[ProxyReports],
         set: impl AsyncFn(RuleSet) -> Result<(), String>,
     ) -> Result<(), String> {
@@ -221,12 +222,17 @@ impl RuleChange<'_> {
                 .map_err(ServerError::Unfit)?;
             let found = self.search(Goal::New, None).await?;
             check_versions(&found, proxies)?;
+            // The plan may have seen only a part of the keys.
+            if let Some(risk) = found.risk_of_hidden().filter(|_| !is_confirmed) {
+                return Err(ServerError::Unfit(format!("{risk}. The option --yes accepts this")));
+            }
             self.move_keys(found, &mut begun).await
         };
         let Err(error) = moved.await.map_err(|error| error.with_advice()) else {
             return set(RuleSet::of(self.new.to_vec())).await.map_err(|error| incomplete(&error));
         };
-        if self.move_back(&begun.reversed()).await.is_ok()
+        let [old, _] = self.placements();
+        if self.move_back(&begun.reversed(&old, self.primaries)).await.is_ok()
             && set(RuleSet::of(self.old.to_vec())).await.is_ok()
         {
             return Err(format!("{error}. The rules were not changed"));

@@ -134,7 +134,9 @@ pub(crate) async fn change(
         }
         set(control, &before, rules).await
     };
-    Box::pin(change.run(&plan, &proxies, step)).await.map_err(Refusal::new)?;
+    Box::pin(change.run((&plan, consent == Consent::Given), &proxies, step))
+        .await
+        .map_err(Refusal::new)?;
     Ok(OrderResult::Done)
 }
 

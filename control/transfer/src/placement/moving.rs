@@ -15,6 +15,7 @@ use std::time::Duration;
 use net::migrate::ServerMemory;
 use resp::value::Value;
 use routing::BackendAddr;
+use slog::warn;
 use tokio::time::{Instant, sleep};
 
 use super::RuleChange;
@@ -194,7 +195,10 @@ impl<'m, 'c> KeyMover<'m, 'c> {
             }
             if goal == Goal::New {
                 target.await_readers(change).await?;
-                source.await_replicas(change, Side::Source).await?;
+                // The way back would wait for the same replica. If it takes over, it has stray keys, which no client sees.
+                if let Err(error) = source.await_replicas(change, Side::Source).await {
+                    warn!(change.context.log, "a replica may still have keys that have moved"; "error" => %error);
+                }
             }
         }
         Ok(())

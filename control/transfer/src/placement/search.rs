@@ -15,7 +15,7 @@ use routing::placement::{Placement, PlacementRule};
 use tokio::time::Instant;
 
 use super::{RuleChange, SlotPrimaries, on_each};
-use crate::error::key_text;
+use crate::error::{key_text, named};
 use crate::request::TransferContext;
 use crate::scan::{Scan, extrapolate};
 use crate::server::ServerError;
@@ -48,6 +48,8 @@ pub(super) struct Misplaced {
     pub(super) expected_ms: u64,
     /// The keys of all servers.
     pub(super) all_keys: u64,
+    /// A key that clients do not find under the old rules, but under the new ones, and its server.
+    pub(super) hidden: Option<(String, BackendAddr)>,
 }
 
 impl Misplaced {
@@ -55,15 +57,23 @@ impl Misplaced {
         self.routes.values().map(|keys| keys.len() as u64).sum()
     }
 
-    pub(super) fn reversed(self) -> Self {
-        Self {
-            routes: self
-                .routes
-                .into_iter()
-                .map(|((from, to, database), keys)| ((to, from, database), keys))
-                .collect(),
-            ..self
-        }
+    /// The way back. No key leaves the server on which the old rules expect it: it may have been there before.
+    pub(super) fn reversed(self, old: &Placement, primaries: &SlotPrimaries) -> Self {
+        let reversed = |((from, to, database), mut keys): (Route, Vec<Vec<u8>>)| {
+            keys.retain(|key| primaries.get(old.of(database).slot_of(key)) != Some(&to));
+            (!keys.is_empty()).then_some(((to, from, database), keys))
+        };
+        Self { routes: self.routes.into_iter().filter_map(reversed).collect(), ..self }
+    }
+
+    /// The risk of keys that a change would reveal.
+    pub(super) fn risk_of_hidden(&self) -> Option<String> {
+        self.hidden.as_ref().map(|(key, server)| {
+            format!(
+                "{server} has keys that clients do not find today, such as {key}, and the new rules reveal them. That is right if scripts \
+                 have written them. If they are stray copies, deleted keys return: delete the stray keys first"
+            )
+        })
     }
 }
 
@@ -99,6 +109,7 @@ impl RuleChange<'_> {
         {
             let found = found?;
             all.routes.extend(found.routes);
+            all.hidden = all.hidden.or(found.hidden);
             all.is_partial |= found.is_partial;
             all.all_keys = all.all_keys.saturating_add(found.all_keys);
             all.expected_keys = all.expected_keys.saturating_add(found.expected_keys);
@@ -137,6 +148,9 @@ impl Search {
                 })
             {
                 for key in scan.next_keys(&mut conn).await? {
+                    if found.hidden.is_none() && self.is_revealed(server, database.index, &key) {
+                        found.hidden = Some((named(database.index, &key), server.clone()));
+                    }
                     if let Some(target) = self.target(server, database.index, &key)? {
                         found
                             .routes
@@ -160,6 +174,12 @@ impl Search {
             keys.dedup();
         }
         Ok(found)
+    }
+
+    /// Whether a key gets another slot, and is not on the server of its old one.
+    fn is_revealed(&self, server: &BackendAddr, database: u32, key: &[u8]) -> bool {
+        let [old, new] = self.placements.each_ref().map(|it| it.of(database).slot_of(key));
+        old != new && self.primaries.get(old) != Some(server)
     }
 
     /// Where a key of a server has to go.
