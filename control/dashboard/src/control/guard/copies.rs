@@ -60,18 +60,36 @@ fn is_in_sync(control: &Control, group: u16, addr: &str, info: &ServerInfo) -> b
     info.get("run_id").and_then(is_member) == Some(true)
 }
 
-/// The risk of removing a group after its slots have migrated: its primary may have keys of other slots.
+/// The risk of removing a group now. Its leftovers count, because only their deletion checks that the owner has the keys.
 pub(crate) async fn risk_of_group(control: &Control, group: u16) -> Option<String> {
+    risk_of_keys(control, group, || served_slots(control, group)).await
+}
+
+/// The risk of removing it after its slots have migrated, and its leftovers are deleted.
+pub(crate) async fn risk_of_drain(control: &Control, group: u16) -> Option<String> {
+    let known = || {
+        let leftovers = control.read(|product| leftovers_in(product, group));
+        served_slots(control, group).into_iter().chain(leftovers.into_values().flatten()).collect()
+    };
+    risk_of_keys(control, group, known).await
+}
+
+/// The risk if the primary of a group has keys of other slots than these.
+async fn risk_of_keys(
+    control: &Control,
+    group: u16,
+    slots: impl Fn() -> BTreeSet<u16>,
+) -> Option<String> {
     let addr = control.primary(group)?;
     // A copy may switch, or its leftovers may be deleted, during the census.
-    let known = slots_with_known_keys(control, group).await;
+    let known = slots();
     let Some(census) = census(&addr, &control.context()).await else {
         let has_offline =
             control.read(|product| product.slots().iter().any(|one| one.group_id == 0));
         return has_offline
             .then(|| format!("{addr} does not answer, and may have the keys of offline slots"));
     };
-    let known = &known | &slots_with_known_keys(control, group).await;
+    let known = &known | &slots();
     let keys = census.count(all_slots().into_iter().filter(|slot| !known.contains(slot)));
     (keys.keys > 0).then(|| {
         format!(
@@ -81,19 +99,8 @@ pub(crate) async fn risk_of_group(control: &Control, group: u16) -> Option<Strin
     })
 }
 
-/// The slots that a group serves, and those of which it has leftovers while another group serves them.
-async fn slots_with_known_keys(control: &Control, group: u16) -> BTreeSet<u16> {
-    let mut known = control
-        .read(|product| BTreeSet::from_iter(product.slots_where(|slot| slot.group_id == group)));
-    for (owner, slots) in control.read(|product| leftovers_in(product, group)) {
-        let primary = control.primary(owner);
-        if let Some(primary) = primary
-            && control.servers.info(&primary).await.is_ok()
-        {
-            known.extend(slots);
-        }
-    }
-    known
+fn served_slots(control: &Control, group: u16) -> BTreeSet<u16> {
+    control.read(|product| BTreeSet::from_iter(product.slots_where(|slot| slot.group_id == group)))
 }
 
 /// Whether a server has received every write that another one has.

@@ -6,6 +6,7 @@
 //! |-----------------------------|-----------------------------------------------------|
 //! | has slots without an action | their migrations are requested                      |
 //! | has slots that migrate      | none                                                |
+//! | has leftovers of a copy     | none while its primary answers                      |
 //! | has keys, but no slots      | none without a confirmation: a problem shows this   |
 //! | has neither                 | it is removed                                       |
 //!
@@ -22,6 +23,7 @@ use super::{Migrations, requests};
 use crate::control::guard::{self, Consent, copies};
 use crate::error::{DashboardError, Result};
 use crate::order::Allowed;
+use crate::product::copies::groups_with_leftovers;
 use crate::product::{Product, ProductChange, Refusal, is_promoting, slots_text};
 
 /// The delay after an obstacle. The check may search a whole server.
@@ -32,7 +34,7 @@ const RECHECK_DELAY: Duration = Duration::from_secs(10);
 pub(super) struct Drain {
     pub(super) allow: Allowed,
     /// The group is removed even if it still has keys.
-    is_confirmed: bool,
+    pub(super) is_confirmed: bool,
     /// Why it makes no progress, and since when.
     #[serde(skip)]
     pub(super) obstacle: Option<(DashboardError, Instant)>,
@@ -64,10 +66,13 @@ impl Migrations {
         let allow =
             requests::check(control, &control.read(planned)?, allow, &Default::default(), consent)
                 .await?;
-        guard::check(consent, copies::risk_of_group(control, group).await)?;
+        let risk = copies::risk_of_drain(control, group).await;
+        // A confirmation does not extend to keys that appear later.
+        let is_confirmed = risk.is_some();
+        guard::check(consent, risk)?;
         // Another drain may have begun during the checks.
         control.read(planned)?;
-        let drain = Drain { allow, is_confirmed: consent == Consent::Given, obstacle: None };
+        let drain = Drain { allow, is_confirmed, obstacle: None };
         self.drains.borrow_mut().insert(group, drain);
         self.store().await?;
         self.request_remaining(group).await
@@ -135,6 +140,13 @@ impl Migrations {
             return self.request_remaining(group).await;
         }
         if !control.read(|product| self.is_drained(product, group)) {
+            return Ok(());
+        }
+        // Their deletion checks that the new owners have the keys.
+        if let Some(primary) = members.servers.first()
+            && control.read(|product| groups_with_leftovers(product).contains(&group))
+            && control.servers.info(&primary.addr).await.is_ok()
+        {
             return Ok(());
         }
         if !is_confirmed {

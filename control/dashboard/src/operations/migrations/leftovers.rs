@@ -93,6 +93,9 @@ impl Migrations {
         self.control.report(text).await;
         // An unfinished copy stops its migration, which is a problem already.
         if has_switched {
+            if let Some(drain) = self.drains.borrow_mut().get_mut(group) {
+                drain.is_confirmed = false;
+            }
             self.kept_keys.borrow_mut().retain(|old| (old.group, &old.slots) != (*group, slots));
             self.kept_keys.borrow_mut().push(kept);
             self.store().await?;
