@@ -241,6 +241,7 @@ impl ImportSource {
     }
 
     /// The primary with the data that the last attempt has followed, or any node of its cluster. Otherwise the given server.
+    /// That also comes first while it is a primary with keys: the other one may only be a replica that was detached.
     async fn entrance(&self) -> Result<Asked, TransferError> {
         let is_heir = |asked: &Asked| match self.notes.history.as_str() {
             "" => asked.field("cluster_enabled") == "1",
@@ -249,7 +250,8 @@ impl ImportSource {
             }
         };
         let given = self.primary_behind(&self.addr).await;
-        if !given.as_ref().is_ok_and(is_heir) {
+        let is_in_use = |it: &Asked| *it.conn.addr() == self.addr && key_count(&it.info) > 0;
+        if !given.as_ref().is_ok_and(|it| is_heir(it) || is_in_use(it)) {
             for other in self.notes.others.iter().filter_map(|addr| addr.parse().ok()) {
                 if let Some(heir) = self.primary_behind(&other).await.ok().filter(is_heir) {
                     return Ok(heir);
