@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use admin_api::SlotForm;
 use admin_api::generation::{Generation, GroupMembers};
-use coordinator::codis3::{Proxy, Slot};
+use coordinator::codis3::{Group, Proxy, Slot};
+use futures_util::future::join_all;
 use routing::placement::RuleSet;
 
 use super::backups::Backup;
@@ -112,6 +113,7 @@ async fn check_keys(
 ) -> Result<String> {
     let evidence = KeyEvidence::of(control, product).await;
     let (text, mut risks) = (evidence.text(), evidence.doubts);
+    risks.extend(rival_primaries(control, product).await);
     if !by_keys && !text.is_empty() {
         risks.push(format!("{text}: clients would not find them. `restore --by-keys` gives each slot to the group with its keys, or leaves it offline"));
     }
@@ -127,6 +129,26 @@ async fn check_keys(
         ));
     }
     Ok(format!("; {text}"))
+}
+
+/// The risks of groups in which a listed replica may have taken over since the backup, and the listed primary has returned.
+async fn rival_primaries(control: &Control, product: &Product) -> Vec<String> {
+    let is_primary = async |addr: &str| {
+        control.servers.state(addr).await.is_ok_and(|state| state.link.is_none() && state.keys > 0)
+    };
+    let risk = async |group: &Group| {
+        let (first, others) = group.servers.split_first()?;
+        let roles = join_all(others.iter().map(|other| is_primary(&other.addr))).await;
+        let (rival, _) = others.iter().zip(roles).find(|(_, is_primary)| *is_primary)?;
+        let (listed, rival) = (&first.addr, &rival.addr);
+        control.servers.state(listed).await.ok().filter(|state| state.link.is_none()).map(|_| {
+            format!(
+                "clients would use {listed}, but {rival} of group {} is a primary, too. If it has taken over, stop {listed}, restore, and promote it",
+                group.id
+            )
+        })
+    };
+    join_all(product.groups().map(risk)).await.into_iter().flatten().collect()
 }
 
 /// The tables of the product's proxies and of others, as far as they answer, and the stored ones with newer generations.
