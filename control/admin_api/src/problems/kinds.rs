@@ -154,6 +154,10 @@ kinds! {
             "A primary sends its snapshot to replicas without a delay.",
             "Nothing yet. If it restarts empty, its replicas delete their keys before the dashboard can prevent that.",
             "Set `repl-diskless-sync yes` and `repl-diskless-sync-delay 5` on all servers of the group.";
+        OldSnapshot = "old_snapshot",
+            "A primary without persistence writes a snapshot file for each backup, move and new replica.",
+            "Nothing yet. After a restart it loads that file, so deleted keys and old values return.",
+            "Set `repl-diskless-sync yes`, and delete the file.";
         TooFewReplicas = "too_few_replicas",
             "A replica demands more replicas than it would have as the primary.",
             "Nothing yet. After a failover, writes fail with NOREPLICAS.",

@@ -18,7 +18,7 @@ const SYNC_DELAY_MIN: Duration = Duration::from_secs(3);
 const EXPIRY_SECONDS: u64 = 14 * 24 * 3600;
 
 /// The kinds of the problems that are flaws.
-pub const FLAW_KINDS: [ProblemKind; 13] = [
+pub const FLAW_KINDS: [ProblemKind; 14] = [
     ProblemKind::UnknownSentinel,
     ProblemKind::ExpiringCertificate,
     ProblemKind::FailingDisk,
@@ -28,6 +28,7 @@ pub const FLAW_KINDS: [ProblemKind; 13] = [
     ProblemKind::MissingIndex,
     ProblemKind::MixedVersions,
     ProblemKind::FastSync,
+    ProblemKind::OldSnapshot,
     ProblemKind::TooFewReplicas,
     ProblemKind::ReplicationPort,
     ProblemKind::FixedRole,
@@ -117,6 +118,7 @@ pub(crate) fn flaws(server: Server<'_>, role: Role<'_>, demands: Demands) -> Vec
         Role::Primary => {
             flaws.extend(own_flaws(server, demands));
             flaws.extend(fast_sync(server).filter(|_| demands.replicas > 0));
+            flaws.extend(old_snapshot(server));
         }
         Role::Replica(primary) => {
             flaws.extend(own_flaws(server, demands));
@@ -227,6 +229,21 @@ fn fast_sync(Server { addr, state }: Server<'_>) -> Option<Flaw> {
          repl-diskless-sync yes and repl-diskless-sync-delay 5 on all servers of the group"
         ),
     ))
+}
+
+/// A server without persistence that writes a snapshot for each backup, move and new replica.
+fn old_snapshot(Server { addr, state }: Server<'_>) -> Option<Flaw> {
+    let is_left =
+        state.profile.syncs_by_file && state.profile.stops_unsaved && state.aof_bytes.is_none();
+    is_left.then(|| {
+        Flaw::warning(
+            ProblemKind::OldSnapshot,
+            format!(
+                "{addr} saves nothing, but a backup, a move or a new replica leaves a snapshot, whose old keys return when it restarts: set \
+                 repl-diskless-sync yes, and delete that file"
+            ),
+        )
+    })
 }
 
 /// What a replica would do as the primary. It ignores its `maxmemory` until then.

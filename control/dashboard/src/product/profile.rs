@@ -7,6 +7,9 @@ use net::tls::Validity;
 
 use super::server_state::{ServerInfo, version};
 
+/// The setting by which a primary sends snapshots without a file.
+pub(crate) const DISKLESS_FIELD: &str = "repl-diskless-sync";
+
 /// The settings that are fields under their own names.
 pub(crate) const COMPARED_SETTINGS: [&str; 4] = [EVENTS, DATABASES, VALUE_LIMIT, SAVE_POINTS];
 pub(crate) const DISK_SETTINGS: [&str; 2] = [STOPS_WRITES, IGNORES_DISK];
@@ -59,6 +62,8 @@ pub(crate) struct Profile {
     pub(crate) disk: Disk,
     /// It is known to have no save points, so it saves no snapshot when it stops.
     pub(crate) stops_unsaved: bool,
+    /// It writes the snapshot for a replica to the file that it loads when it starts.
+    pub(crate) syncs_by_file: bool,
     pub(crate) certificate: Option<Validity>,
 }
 
@@ -83,6 +88,7 @@ impl Profile {
             // Each Sentinel subscribes to a channel.
             sentinels: if has_channels(info) { number(SENTINELS_FIELD) } else { Some(0) },
             disk: disk(info),
+            syncs_by_file: text(DISKLESS_FIELD) == Some("no"),
             stops_unsaved: text(SAVE_POINTS) == Some(""),
             certificate: certificate.map(|(start, end)| Validity { start, end }),
         }

@@ -3,6 +3,7 @@
 use net::{ClientError, RedisClient};
 use resp::value::Value;
 
+use crate::product::profile::DISKLESS_FIELD;
 use crate::product::profile::{
     COMPARED_SETTINGS, DISK_SETTINGS, INDEXES_FIELD, SENTINELS_FIELD, has_channels, has_disk_error,
 };
@@ -26,7 +27,8 @@ pub(super) async fn read_settings(
     for name in COMPARED_SETTINGS.into_iter().chain(disk_settings) {
         fields.extend(setting(client, name).await?.map(|value| (name.to_owned(), value)));
     }
-    let delay = match setting(client, "repl-diskless-sync").await?.as_deref() {
+    let diskless = setting(client, DISKLESS_FIELD).await?;
+    let delay = match diskless.as_deref() {
         Some("yes") => setting(client, "repl-diskless-sync-delay").await?,
         _ => Some("0".to_owned()),
     };
@@ -39,6 +41,7 @@ pub(super) async fn read_settings(
         (PORT_MISMATCH_FIELD, port_mismatch(client, addr).await?),
         (MIN_REPLICAS_FIELD, min_replicas),
         (SYNC_DELAY_FIELD, delay),
+        (DISKLESS_FIELD, diskless),
         (IGNORES_LIMIT_FIELD, ignores_limit),
         ("maxmemory", Some(limit)),
     ];
