@@ -128,6 +128,8 @@ pub(super) struct LoadWriter {
     spare: usize,
     /// Such a value is incomplete.
     is_open: bool,
+    /// It has a field that is not its own.
+    has_placeholder: bool,
     /// The families in which fields have deadlines.
     with_fields: BTreeSet<usize>,
     /// The keys of which a request was refused.
@@ -148,6 +150,7 @@ impl LoadWriter {
             clock,
             spare: 0,
             is_open: false,
+            has_placeholder: false,
             with_fields,
             failed: BTreeSet::new(),
             spans,
@@ -241,6 +244,15 @@ impl LoadWriter {
                 return Ok(());
             }
             let (name, time) = (staging_name(number), self.field_deadline(&args, place));
+            // Expired fields must not empty the key: that would look like an eviction.
+            if self.is_open
+                && !self.has_placeholder
+                && args.is_word(0, "hpexpireat")
+                && self.targets.get(at.0).is_some_and(CopyTarget::is_cache)
+            {
+                self.has_placeholder = true;
+                self.push(at, piece.key, &[b"HSET", &name, &name, b""], false);
+            }
             let mut words = Vec::from_iter(args.iter());
             words.get_mut(1).into_iter().for_each(|word| *word = &name);
             words
@@ -283,6 +295,10 @@ impl LoadWriter {
             self.awaited.get_mut(at.0).and_then(|it| it.0.awaited.last_mut())
         {
             *purpose = Purpose::Check;
+        }
+        if take(&mut self.has_placeholder) {
+            let name = staging_name(number);
+            self.push(at, piece.key, &[b"HDEL", &name, &name], false);
         }
     }
 
