@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use routing::durability::DurabilityMode;
 use routing::placement::PlacementRule;
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +27,10 @@ pub struct KeyFacts {
     pub leftovers: BTreeSet<u16>,
     /// Whether the proxies expand compressed values. `None` stands for those that do not tell.
     pub expand_values: BTreeSet<Option<bool>>,
+    /// When groups have last lost keys by a restart, in seconds since 1970.
+    pub loss_times: BTreeSet<u64>,
+    /// When writes are acknowledged.
+    pub durability: DurabilityMode,
 }
 
 /// A group with slots.

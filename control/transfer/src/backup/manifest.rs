@@ -37,7 +37,7 @@ pub struct Manifest {
     pub(super) groups: Vec<SavedGroup>,
     /// `None` in backups of 0.3.0.
     #[serde(default)]
-    pub(super) facts: Option<KeyFacts>,
+    pub facts: Option<KeyFacts>,
     /// The keys whose recorded changes a load may not repeat exactly.
     #[serde(default)]
     pub untested: NamedKeys,

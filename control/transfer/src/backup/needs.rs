@@ -34,6 +34,10 @@ impl Manifest {
         let all = [
             (!self.rules.is_empty()).then(|| format!("the placement rules {}", self.rules_text())),
             self.has_compression().then(|| "the setting `compression` on all proxies".to_owned()),
+            self.facts
+                .as_ref()
+                .filter(|it| !it.durability.is_off())
+                .map(|it| format!("`durability {}`", it.durability)),
             (!names.is_empty()).then(|| format!("servers with the modules {}", listed(&names))),
             (!indexes.is_empty()).then(|| format!("the search indexes {}", listed(&indexes))),
         ];

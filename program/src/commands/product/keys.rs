@@ -157,9 +157,8 @@ async fn save(
             "the backup is complete, but the dashboard does not know its time: {error:#}"
         ));
     }
-    let deleted = directory
-        .delete_older(&manifest.product_name)
-        .context("the backup is complete, but older ones stay")?;
+    let deleted =
+        directory.delete_older(&manifest).context("the backup is complete, but older ones stay")?;
     let (path, time) = (directory.path.display(), time_text(manifest.time_ms));
     Ok(match is_json {
         true => json!({"directory": path.to_string(), "time_ms": manifest.time_ms, "held_ms": manifest.held_ms, "keys": keys,

@@ -118,6 +118,12 @@ impl Backups {
         KeyFacts {
             leftovers: leftovers.into_iter().collect(),
             expand_values: answers.into_iter().collect(),
+            loss_times: control.read(|product| {
+                let losses =
+                    product.groups().filter_map(|group| control.histories.of(group.id).loss);
+                losses.map(|loss| loss.time).collect()
+            }),
+            durability: control.read(|product| product.durability().mode),
         }
     }
 

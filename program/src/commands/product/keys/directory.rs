@@ -18,6 +18,9 @@ const NAME: &[u8] = b"00000000T000000Z";
 /// A backup without a manifest that has not changed for this time was interrupted.
 const ABANDONED_AFTER: Duration = Duration::from_hours(24);
 
+/// For how long the last backup before a loss of keys stays.
+const LOSS_KEPT_MS: u64 = 7 * 24 * 3600 * 1000;
+
 /// See the module. A new one is removed again if it stays empty.
 pub(super) struct BackupDirectory {
     pub(super) path: PathBuf,
@@ -51,7 +54,7 @@ impl BackupDirectory {
     }
 
     /// Returns the number of deleted backups. Those of other products stay.
-    pub(super) fn delete_older(&self, product_name: &str) -> Result<usize> {
+    pub(super) fn delete_older(&self, new: &Manifest) -> Result<usize> {
         let Some((keep, parent)) = self.keep.zip(self.path.parent()) else { return Ok(0) };
         let is_named = |path: &PathBuf| {
             let name = path.file_name().unwrap_or_default().as_encoded_bytes();
@@ -65,7 +68,7 @@ impl BackupDirectory {
         let mut complete = Vec::new();
         for path in others {
             match Manifest::read(&path) {
-                Ok(manifest) if manifest.product_name == product_name => {
+                Ok(manifest) if manifest.product_name == new.product_name => {
                     complete.push((path, manifest));
                 }
                 Err(_) if is_abandoned(&path) => fs::remove_dir_all(&path)
@@ -73,7 +76,11 @@ impl BackupDirectory {
                 _ => {}
             }
         }
-        complete.truncate((complete.len() + 1).saturating_sub(keep.get()));
+        let is_good = |(_, manifest): &(PathBuf, Manifest)| manifest.untested.count == 0;
+        let good =
+            Vec::from_iter(complete.iter().filter(|it| is_good(it)).map(|(_, it)| it.time_ms));
+        let kept = kept_times(&good, keep, new);
+        complete.retain(|(_, manifest)| !kept.contains(&manifest.time_ms));
         for (path, manifest) in &complete {
             // Without the manifest, the rest is no backup.
             for file in
@@ -89,6 +96,17 @@ impl BackupDirectory {
         }
         Ok(complete.len())
     }
+}
+
+/// Of the times of older backups, the latest ones, and the last one before each recent loss: only that has the lost keys.
+fn kept_times(older: &[u64], keep: NonZeroUsize, new: &Manifest) -> Vec<u64> {
+    let losses =
+        new.facts.iter().flat_map(|facts| &facts.loss_times).map(|time| time.saturating_mul(1000));
+    let recent = losses.filter(|loss_ms| new.time_ms.saturating_sub(*loss_ms) < LOSS_KEPT_MS);
+    // The time of a loss is rounded down, so a backup in that second may be from before it, or not.
+    let bounds = recent.flat_map(|loss_ms| [loss_ms, loss_ms.saturating_add(1000)]);
+    let before = bounds.filter_map(|bound| older.iter().rfind(|time| **time < bound));
+    older.iter().rev().take(keep.get() - 1).chain(before).copied().collect()
 }
 
 /// Whether a directory only has old, incomplete files of a backup.
