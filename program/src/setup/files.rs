@@ -14,6 +14,9 @@ pub(super) type Files = BTreeMap<String, String>;
 /// The times of the machines that save the keys.
 const BACKUP_TIMES: [&str; 2] = ["03:00", "05:00"];
 
+/// For the unit of a cache's server.
+const WITHOUT_SNAPSHOT: &str = "# A synchronization may have left a snapshot, whose keys are outdated.\nExecStartPre=rm -f dump.rdb\n";
+
 /// The folder for the load balancer. No host can have this name.
 pub(super) const BALANCER_FOLDER: &str = "load_balancer";
 
@@ -153,10 +156,14 @@ fn of_machine(
         ("UNITS", format!("{local} keyway-serve.service{timer}")),
         ("LOCAL_UNITS", local),
         ("PROGRAMS", values.fill("keyway @SERVER@-server @SERVER@-cli") + etcd),
+        ("BEFORE_START", if site.is_cache { WITHOUT_SNAPSHOT } else { "" }.to_owned()),
         ("BACKUP_TIME", backup_time.unwrap_or_default().to_owned()),
     ]);
     let (own, of_servers) = match site.is_cache {
-        true => ("failover_hold = 0\n", "appendonly no\nmaxmemory-policy allkeys-lru\n"),
+        true => (
+            "failover_hold = 0\n",
+            "appendonly no\nrdb-del-sync-files yes\nmaxmemory-policy allkeys-lru\n",
+        ),
         false => ("backup_scheduled = true\n", "appendonly yes\nmaxmemory-policy noeviction\n"),
     };
     let mut settings = values.fill(template!("keyway.toml")) + own + &logins(site);
