@@ -61,7 +61,7 @@ pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Respo
     let total = current_stats(&admin, Flags::default()).await?.ops.qps;
     let rate_min = u32::try_from(total / HOT_KEY_DIVISOR).unwrap_or(u32::MAX).max(HOT_KEY_RATE_MIN);
     view.hot_keys.retain(|hot| hot.requests_per_second >= f64::from(rate_min));
-    if admin.shared.settings.config.key_names == KeyNames::Show && !may_see_keys(&request, &admin) {
+    if admin.shared.settings.config.key_names != KeyNames::Hide && !may_see_keys(&request, &admin) {
         for hot in &mut view.hot_keys {
             hot.key = admin.identity.aliases.of(&hot.key);
         }
