@@ -48,6 +48,9 @@ pub(crate) fn status(report: &ProductReport, has_colours: bool) -> String {
         text.push_str(&format!("\nlast backup of the keys: {}\n", admin_api::times::rfc3339(time)));
     }
     let effect = match report.failover.as_str() {
+        "on" if !report.sentinels.is_empty() => {
+            "without effect: the Sentinels replace dead primaries"
+        }
         "on" => "a replica replaces a dead primary",
         "advise" => "a dead primary is reported, but not replaced",
         "off" => "the dashboard does not watch the primaries",
