@@ -6,6 +6,7 @@ mod distant_replicas;
 mod held_replies;
 mod power_failures;
 mod refusals;
+mod role_changes;
 mod scene;
 mod short_outages;
 

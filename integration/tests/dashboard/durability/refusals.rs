@@ -80,3 +80,14 @@ fn an_error_that_a_module_repeats_on_the_replica_is_no_refusal() {
     scene.dashboard.expect(&promotion(&scene, 1));
     assert_eq!(scene.served("SET {x}old 2"), "+OK");
 }
+
+#[test]
+fn a_primary_that_refuses_to_tell_its_position_is_a_problem() {
+    let scene = Scene::start("on", "10m", "");
+    integration::log::note_fault();
+    assert_eq!(ask(scene.servers[0].client(), "ACL SETUSER default -info"), "+OK");
+    let reply = scene.ask("SET {x}old 2");
+    assert!(reply.starts_with('-'), "{reply}");
+    assert_eq!(ask(scene.servers[0].client(), "ACL SETUSER default +info"), "+OK");
+    scene.wait_problem("it does not confirm writes: NOPERM");
+}
