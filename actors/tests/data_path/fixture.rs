@@ -32,6 +32,7 @@ pub(crate) fn run(test: impl Future<Output = ()>) {
 pub(crate) struct Fixture {
     addr: SocketAddr,
     backends: Vec<TcpListener>,
+    pub(crate) table: SlotTable,
     pub(crate) workers: Workers,
     pub(crate) supervisor: Addr<SupervisorActor>,
 }
@@ -70,7 +71,7 @@ impl Fixture {
         let workers = Workers::new(Arc::clone(&shared));
         let supervisor = SupervisorActor::new(0, workers.clone(), table.clone(), &log).start();
         let _listener = ListenerActor::new(shared, vec![supervisor.clone()], clients, log).start();
-        Self { addr, backends, workers, supervisor }
+        Self { addr, backends, table: table.clone(), workers, supervisor }
     }
 
     pub(crate) async fn client(&self) -> Peer {

@@ -10,6 +10,8 @@
 mod fixture;
 #[cfg(test)]
 mod large_values;
+#[cfg(test)]
+mod slot_updates;
 
 use actors::supervisor::Drain;
 use config::Config;

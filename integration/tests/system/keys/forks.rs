@@ -1,6 +1,7 @@
 //! Backups whose primaries all fork at their moment.
 
 use integration::log::note_fault;
+use integration::product::{SLOTS_OF_GROUPS, key_in};
 use integration::random::chaos_seed;
 use integration::redis_server::RedisOptions;
 use integration::{DEADLINE, RedisServer, wait_until};
@@ -123,4 +124,22 @@ fn servers_that_start_from_the_files_get_the_slots_of_the_manifest() {
     product.servers = servers.into();
     product.wait_serving();
     assert_eq!((0..20).find(|it| product.reply(&format!("GET key:{it}")) != "$1\r\n1\r\n"), None);
+}
+
+#[test]
+fn a_request_that_does_not_end_fails_the_save_and_other_groups_are_served_again() {
+    note_fault();
+    let mut product = Plain::start(2, &RedisServer::options());
+    product.configure_proxy("backend_recv_timeout = '10m'\nfill_timeout = '11m'");
+    let [slow, other] = SLOTS_OF_GROUPS.map(|slot| key_in(slot, "key"));
+    send(&product.servers[0], "CLIENT PAUSE 600000 WRITE");
+    let mut writer = product.proxy.client();
+    writer.send(format!("INCR {slow}\r\n"));
+    wait_until("the request is in flight", DEADLINE, || {
+        product.servers[0].info("clients", "blocked_clients").filter(|it| it == "1").ok_or(())
+    });
+    product.refuse("keys save backup", "still in flight");
+    assert_eq!(product.reply(&format!("INCR {other}")), ":1\r\n");
+    send(&product.servers[0], "CLIENT UNPAUSE");
+    assert_eq!(writer.read_reply(), b":1\r\n");
 }
