@@ -86,6 +86,10 @@ impl Scene {
     fn switch_without_cleaning(&mut self) -> Value {
         note_fault();
         self.begin_copy();
+        self.finish_without_cleaning()
+    }
+
+    fn finish_without_cleaning(&mut self) -> Value {
         let denied =
             self.servers[0].client().text(&["ACL", "SETUSER", "default", "-unlink", "-del"]);
         assert_eq!(denied, "+OK\r\n");
@@ -214,6 +218,25 @@ fn the_source_keeps_its_keys_if_the_target_has_lost_them() {
         )
         .unwrap();
     check_keys(&mut scene.proxy.client(), KEYS, 10);
+}
+
+#[test]
+fn a_drain_keeps_its_group_if_the_target_has_lost_the_keys_even_with_a_confirmation() {
+    note_fault();
+    for give in [KeywayDashboard::order, KeywayDashboard::confirm] {
+        let mut scene = Scene::start(2);
+        scene.limit(10);
+        give(&scene.dashboard, &json!({"order": "drain_group", "group": 1})).unwrap();
+        scene.wait_for_copy();
+        scene.finish_without_cleaning();
+        scene.servers[1].restart();
+        scene.dashboard.wait_product("the drain stops", DEADLINE, |product| {
+            crate::joining::has_problem(product, "stalled_drain")
+                && product["problems"].to_string().contains("group 1 keeps old keys")
+        });
+        assert_eq!(sizes(&scene.dashboard.product().unwrap()), [0, 1024]);
+        assert_eq!(keys(&scene.servers[0]), KEYS as u64 + 1);
+    }
 }
 
 #[test]

@@ -1,7 +1,12 @@
 //! Placement rules with a dashboard.
 
+use std::sync::{Arc, Mutex};
+
+use integration::gate::Watch;
 use integration::moves::keys;
 use integration::{Browser, DEADLINE, KeywayDashboard, KeywayProxy, RedisServer, ZooKeeper};
+use routing::KeySpace;
+use routing::placement::{Placement, RuleSet};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -337,4 +342,52 @@ fn joins_are_refused_while_an_older_dashboard_could_take_over() {
     store.delete(node);
     dashboard.expect(&order);
     assert_eq!(rules(&dashboard), json!(["@join:rq:*"]));
+}
+
+#[test]
+fn stray_keys_are_only_revealed_with_a_confirmation() {
+    let scene = Scene::start(2, 2, 1);
+    let other = 1 - routing::slot_of(b"job:deleted").index() / 512;
+    scene.servers[other].client().command(&["SET", "job:deleted", "1"]);
+    let exists = || scene.proxies[0].client().text(&["EXISTS", "job:deleted"]);
+    let order = json!({"order": "change_placement", "add": ["job:*"]});
+    let refusal = scene.dashboard.order(&order).unwrap_err();
+    assert!(refusal.contains("`job:deleted`") && refusal.contains("reveal them"), "{refusal}");
+    assert_eq!(exists(), ":0\r\n");
+    scene.dashboard.confirm(&order).unwrap();
+    assert_eq!(exists(), ":1\r\n");
+}
+
+/// Kills a server when the first moved key gets its name.
+#[derive(Debug)]
+struct KillOnRename(Mutex<Option<RedisServer>>);
+
+impl Watch for KillOnRename {
+    fn see(&self, request: &[u8]) {
+        if String::from_utf8_lossy(request).contains("RENAMENX")
+            && let Some(mut server) = self.0.lock().expect("no panic").take()
+        {
+            server.kill();
+        }
+    }
+}
+
+#[test]
+fn a_change_ends_although_the_replica_of_a_source_dies() {
+    let (dir, source) = (TempDir::new().unwrap(), RedisServer::start());
+    let replica = RedisServer::options().replica_of(&source).start();
+    let killer = Arc::new(KillOnRename(Mutex::new(Some(replica))));
+    let target = RedisServer::options().watched(Arc::<KillOnRename>::clone(&killer)).start();
+    let rules = RuleSet::parse(["key:*"]).unwrap().rules;
+    let slot = Placement::new(KeySpace::Codis, &rules).of(0_u32).slot_of(b"key:0");
+    let mut addrs = [target.addr(), source.addr()];
+    addrs.swap(0, slot.index() / 512);
+    let dashboard = KeywayDashboard::with_failover(dir.path(), None, &[]);
+    dashboard.add_servers(&addrs);
+    let proxy = proxy_of(&dashboard);
+    crate::serve::count(&mut proxy.client(), 1);
+    dashboard.expect(&json!({"order": "change_placement", "add": ["key:*"]}));
+    assert!(killer.0.lock().unwrap().is_none());
+    assert_eq!([keys(&source), keys(&target)], [0, 100]);
+    crate::serve::count(&mut proxy.client(), 2);
 }

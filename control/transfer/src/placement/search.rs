@@ -234,7 +234,29 @@ fn pattern(old: &[PlacementRule], new: &[PlacementRule]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use routing::placement::RuleSet;
+    use routing::KeySpace;
+    use routing::placement::{Placement, RuleSet};
+
+    use super::{BackendAddr, Misplaced, SlotPrimaries};
+
+    #[test]
+    fn the_way_back_leaves_keys_on_the_server_of_the_old_rules() {
+        let addrs = ["127.0.0.1:1", "127.0.0.1:2"];
+        let primaries = SlotPrimaries::of((0..1024).map(|slot| addrs[slot / 512]));
+        let [source, target] = addrs.map(|addr| addr.parse::<BackendAddr>().unwrap());
+        // The source has the second key only as a stray copy.
+        let [moved, stray] = [0, 1].map(|server| {
+            let mut keys = (0..100).map(|number| format!("job:{number}").into_bytes());
+            keys.find(|key| routing::slot_of(key).index() / 512 == server).unwrap()
+        });
+        let routes = [
+            ((source.clone(), target.clone(), 0), vec![moved.clone(), stray.clone()]),
+            ((source.clone(), target.clone(), 1), vec![stray]),
+        ];
+        let begun = Misplaced { routes: routes.into(), ..Misplaced::default() };
+        let back = begun.reversed(&Placement::new(KeySpace::Codis, &[]), &primaries);
+        assert_eq!(Vec::from_iter(back.routes), [((target, source, 0), vec![moved])]);
+    }
 
     #[test]
     fn the_pattern_covers_the_rules_that_differ() {
