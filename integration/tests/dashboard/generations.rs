@@ -226,3 +226,24 @@ fn recover_finds_the_servers_of_an_unfinished_promotion_and_groups_without_slots
     replica.wait_for_writes_of(&primary);
     drop(proxy);
 }
+
+#[test]
+fn a_group_with_two_primaries_is_only_restored_with_a_confirmation() {
+    note_fault();
+    let old = RedisServer::start();
+    let new = RedisServer::options().replica_of(&old).start();
+    let (dir, empty) = (folder(), folder());
+    let dashboard = KeywayDashboard::in_directory(dir.path());
+    dashboard.add_servers(&[old.addr()]);
+    write_keys(&mut old.client(), KEYS, 1);
+    new.wait_for_writes_of(&old);
+    admin(&dashboard, dir.path(), "state save state.json").expect("save");
+    drop(dashboard);
+    assert_eq!(new.client().text(&["REPLICAOF", "NO", "ONE"]), "+OK\r\n");
+
+    let dashboard = KeywayDashboard::in_directory(empty.path());
+    let error = admin(&dashboard, dir.path(), "state restore state.json").expect_err("a refusal");
+    let risk = format!("{} of group 1 is a primary, too", new.addr());
+    assert!(error.contains(&risk) && error.contains("--yes"), "{error}");
+    admin(&dashboard, dir.path(), "state restore state.json --yes").expect("restore");
+}

@@ -223,6 +223,29 @@ fn a_cache_can_evict_keys_but_gets_no_part_of_a_value() {
 }
 
 #[test]
+fn a_cache_gets_the_live_fields_of_a_large_hash_whose_first_fields_have_expired() {
+    let source = source().redis8().start();
+    // So the snapshot has the expired fields.
+    send(&source, "DEBUG SET-ACTIVE-EXPIRE 0");
+    let value = "x".repeat(70_000);
+    // The order of the fields is random, so there are several hashes.
+    for hash in 0..5 {
+        (0..20).for_each(|field| send(&source, &format!("HSET hash:{hash} {field} {value}")));
+        (2..20)
+            .for_each(|field| send(&source, &format!("HPEXPIRE hash:{hash} 1 FIELDS 1 {field}")));
+    }
+    send(&source, "SAVE");
+    let cache = RedisServer::options().redis8().option("maxmemory", "200mb");
+    let product = Plain::start(1, &cache.option("maxmemory-policy", "allkeys-lru"));
+    let load = format!("keys load {}/dump.rdb --allow-eviction", source.dir().display());
+    product.expect(&load, "were loaded");
+    for hash in 0..5 {
+        let replies = [format!("HLEN hash:{hash}"), format!("HSTRLEN hash:{hash} 0")];
+        assert_eq!(replies.map(|line| product.reply(&line)), [":2\r\n", ":70000\r\n"]);
+    }
+}
+
+#[test]
 fn unknown_compression_is_a_warning() {
     let product = Plain::start(1, &RedisServer::options());
     product.expect("keys save backup", "were saved");

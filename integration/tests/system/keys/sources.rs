@@ -5,7 +5,7 @@ use integration::redis_cluster::RedisCluster;
 use integration::{DEADLINE, RedisServer, wait_until};
 use routing::KeySpace;
 
-use super::imports::{send, source};
+use super::imports::{send, source, wait_until_held};
 use super::{Plain, WITHOUT_SYNC};
 use crate::clients::{ask, texts};
 
@@ -39,6 +39,32 @@ fn so_is_a_given_replica_that_is_promoted_beside_its_primary() {
     product.expect(&format!("import start {} --wait", replica.addr()), "all keys are copied");
     send(&replica, "REPLICAOF NO ONE;SET a 2");
     product.refuse("import finish", "another server has taken over");
+    product.wait_following(2);
+    product.expect("import finish", "accepts writes");
+    assert_eq!(product.reply("GET a"), "$1\r\n2\r\n");
+}
+
+#[test]
+fn a_detached_replica_does_not_replace_a_source_that_has_restarted_with_its_keys() {
+    let options = source().redis7().option("appendonly", "yes").option("appendfsync", "always");
+    let (mut primary, mut product) = (options.start(), product());
+    let replica = source().redis7().replica_of(&primary).start();
+    send(&primary, "SET a 1");
+    replica.wait_for_writes_of(&primary);
+    let start = format!("import start {} --wait", primary.addr());
+    product.expect(&start, "all keys are copied");
+    send(&replica, "REPLICAOF NO ONE");
+    // While the source is down, the replica would be its successor.
+    product.dashboard.freeze();
+    primary.restart();
+    wait_until("it has loaded its file", DEADLINE, || {
+        let reply = primary.client().text(&["SET", "a", "2"]);
+        (reply == "+OK\r\n").then_some(()).ok_or(reply)
+    });
+    product.dashboard.thaw();
+    wait_until_held(&product);
+    product.refuse("import finish", "does not follow");
+    product.expect(&format!("{start} --yes"), "all keys are copied");
     product.wait_following(2);
     product.expect("import finish", "accepts writes");
     assert_eq!(product.reply("GET a"), "$1\r\n2\r\n");

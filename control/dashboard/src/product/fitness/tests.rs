@@ -128,3 +128,17 @@ fn some_flaws_need_no_comparison() {
         assert_eq!(found(own, "", |_| Role::Primary), Vec::from_iter(expected), "{own}");
     }
 }
+
+#[test]
+fn only_a_server_without_persistence_is_warned_of_the_file_of_a_synchronization() {
+    let warning = Some((ProblemKind::OldSnapshot, Severity::Warning));
+    for (own, expected) in [
+        ("repl-diskless-sync=no save=", warning),
+        ("repl-diskless-sync=yes save=", None),
+        ("repl-diskless-sync=no save=3600", None),
+        ("repl-diskless-sync=no save= aof_enabled=1 aof_current_size=0", None),
+        ("save=", None),
+    ] {
+        assert_eq!(found(own, "", |_| Role::Primary), Vec::from_iter(expected), "{own}");
+    }
+}

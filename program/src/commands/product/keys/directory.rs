@@ -132,3 +132,52 @@ impl Drop for BackupDirectory {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use tempfile::TempDir;
+
+    use super::*;
+
+    const DAY: u64 = 86_400;
+
+    /// A backup from the beginning of a day. The losses happen in the middle of theirs.
+    fn manifest(day: u64, untested: u64, loss_days: &[u64]) -> String {
+        let file = |name| json!({"name": name, "bytes": 0, "crc64": "00"});
+        let losses = Vec::from_iter(loss_days.iter().map(|day| day * DAY + DAY / 2));
+        json!({
+            "format": 1, "product_name": "p", "time_ms": day * DAY * 1000, "held_ms": 1, "values": "", "rules": [],
+            "groups": [{"id": 1, "slots": "0-1023", "snapshot": file("1.rdb"), "changes": file("1.changes")}],
+            "facts": {"loss_times": losses}, "untested": {"count": untested, "examples": []},
+        })
+        .to_string()
+    }
+
+    /// Which backups of the days 1 to 4 stay after a new one with `--keep 2`.
+    fn kept_days(untested_days: &[u64], new: &str) -> Vec<u64> {
+        let dir = TempDir::new().unwrap();
+        let path = |day| dir.path().join(format!("1970010{day}T000000Z"));
+        for day in 1..=4 {
+            let text = manifest(day, untested_days.contains(&day).into(), &[]);
+            fs::create_dir(path(day)).unwrap();
+            fs::write(path(day).join(MANIFEST_NAME), text).unwrap();
+        }
+        let directory = BackupDirectory::create(dir.path(), NonZeroUsize::new(2)).unwrap();
+        directory.delete_older(&Manifest::parse(new.as_bytes()).unwrap()).unwrap();
+        (1..=4).filter(|day| path(*day).exists()).collect()
+    }
+
+    #[test]
+    fn the_last_backup_before_a_loss_stays_for_a_week() {
+        assert_eq!(kept_days(&[], &manifest(5, 0, &[])), [4]);
+        assert_eq!(kept_days(&[], &manifest(9, 0, &[2])), [2, 4]);
+        assert_eq!(kept_days(&[], &manifest(10, 0, &[2])), [4]);
+    }
+
+    #[test]
+    fn a_backup_with_untested_forms_does_not_count() {
+        assert_eq!(kept_days(&[4], &manifest(5, 0, &[])), [3]);
+        assert_eq!(kept_days(&[2], &manifest(5, 0, &[2])), [1, 4]);
+    }
+}
