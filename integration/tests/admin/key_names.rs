@@ -147,3 +147,23 @@ fn the_admin_password_protects_the_names_on_every_route() {
         assert_eq!(statuses, [401, 200, 200], "{login}");
     }
 }
+
+#[test]
+fn anonymous_readers_get_no_hash_that_depends_on_the_password() {
+    let server = RedisServer::start();
+    let options = KeywayProxy::options().config("admin_auth = 'pw'\nkey_names = 'hash'");
+    let proxy = options.over([&server]).start();
+    let (mut client, mut admin) = (proxy.client(), AdminClient::connect(proxy.admin_addr(), "pw"));
+    let [hash, alias] = [&["Authorization: Bearer pw"][..], &[]].map(|headers| {
+        wait_until("the key is hot", DEADLINE, || {
+            client.send("GET known\r\n".repeat(500));
+            client.read_replies(500);
+            let page = admin.request("GET", "/metrics", headers, b"").text();
+            let rest = page.split("keyway_hot_key_requests_per_second{key=\"").nth(1);
+            rest.and_then(|it| it.split('"').next()).map(str::to_owned).ok_or(())
+        })
+    });
+    // The start of the SHA-256 of `pwknown`.
+    assert_eq!(hash, "#b47f67dcdb6f");
+    assert!(alias.starts_with('#') && alias != hash, "{alias}");
+}

@@ -138,6 +138,57 @@ fn an_edit_stays_until_its_file_has_to_change_and_then_needs_consent() {
 }
 
 #[test]
+fn a_new_machine_gets_the_edits_that_all_others_have() {
+    let scene = Scene::new("a b c");
+    let edits = [
+        (
+            "keyway.toml",
+            "client_password",
+            "client_password = \"changed\"\ncompression = \"zstd\"\n",
+        ),
+        ("server.conf", "requirepass", "requirepass changed\nmaxclients 500\n"),
+    ];
+    for host in ["a", "b", "c"] {
+        for (name, setting, lines) in edits {
+            let name = format!("{host}/etc/keyway/{name}");
+            let text = scene.read(&name);
+            let old = text.split_inclusive('\n').find(|line| line.starts_with(setting)).unwrap();
+            let edited = text.replace(old, &format!("# Edited on {host}.\n{lines}"));
+            std::fs::write(scene.path(&name), edited).unwrap();
+        }
+    }
+    scene.run("d").unwrap();
+    for (name, setting, lines) in edits {
+        let text = scene.read(&format!("d/etc/keyway/{name}"));
+        assert!(text.contains(lines) && text.matches(setting).count() == 1, "{text}");
+    }
+    assert!(scene.read("d/etc/keyway/keyway.toml").contains("machine_id = \"d\""));
+    assert!(scene.changes("").is_empty());
+}
+
+#[test]
+fn different_edits_need_consent_before_a_machine_is_added() {
+    let (scene, name) = (Scene::new("a b c"), "b/etc/keyway/server.conf");
+    std::fs::write(scene.path(name), scene.read(name) + "maxclients 500\n").unwrap();
+    let before = scene.files();
+    assert!(scene.run("d").unwrap_err().contains("different edits in etc/keyway/server.conf"));
+    assert_eq!(scene.files(), before);
+    scene.run("d --yes").unwrap();
+    assert!(!scene.read("d/etc/keyway/server.conf").contains("maxclients"));
+    assert_eq!(scene.read(name), before[name]);
+}
+
+#[test]
+fn only_the_server_of_a_cache_starts_without_its_snapshot() {
+    for (line, is_removed) in [("a b c --cache", true), ("a b c", false)] {
+        let files = Scene::new(line).files();
+        let (_, unit) = files.iter().find(|it| it.0.ends_with("/keyway-server@.service")).unwrap();
+        assert_eq!(unit.contains("\nExecStartPre=rm -f dump.rdb\nExecStart="), is_removed);
+        assert_eq!(unit.contains("dump.rdb"), is_removed);
+    }
+}
+
+#[test]
 fn a_mistake_changes_nothing() {
     let scene = Scene::new("a b c --replicas 2");
     std::fs::write(scene.path("ca.key"), Scene::new("a b c").read("ca.key")).unwrap();
