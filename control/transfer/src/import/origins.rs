@@ -111,6 +111,8 @@ pub struct Origins {
     pub(super) is_pool: bool,
     /// It also has the credentials of the sources.
     pub(super) context: TransferContext,
+    /// Why it is unknown which of two primaries has the current keys of a source.
+    pub doubt: Option<String>,
     /// For each given address.
     pub notes: Vec<SourceNotes>,
 }
@@ -131,9 +133,11 @@ impl Origins {
         context: &TransferContext,
     ) -> Result<Self, TransferError> {
         let (mut all, mut notes, mut logins) = (Vec::<Origin>::new(), Vec::new(), BTreeMap::new());
-        let mut independent = 0;
+        let (mut independent, mut doubt) = (0, None);
         for source in given {
-            let (found, noted) = source.primaries().await?;
+            let (first, rivalry) = source.entrance().await?;
+            doubt = doubt.or(rivalry);
+            let (found, noted) = source.primaries(first).await?;
             notes.push(noted);
             let is_known = |new: &Origin| {
                 all.iter().any(|it| {
@@ -160,6 +164,7 @@ impl Origins {
             all,
             is_pool: independent > 1,
             context: TransferContext { credentials_of, ..context.clone() },
+            doubt,
             notes,
         })
     }
@@ -192,15 +197,18 @@ impl Origins {
             .map_or_else(|| "a source".to_owned(), |it| it.addr.to_string());
         Err(unfit(format!(
             "{name} has restarted or taken over, and may lack changes that the product has. So the product keeps its {copied} keys, \
-             and the sources have {}. Open the product with `import finish --force`, or repeat `import start` with --yes to replace its keys",
+             and the sources have {}. If they are current, as after a resharding, repeat `import start` with --yes to replace its keys. \
+             Otherwise open the product with `import finish --force`",
             self.keys()
         )))
     }
 }
 
 impl ImportSource {
-    async fn primaries(&self) -> Result<(Vec<Origin>, SourceNotes), TransferError> {
-        let mut first = self.entrance().await?;
+    async fn primaries(
+        &self,
+        mut first: Asked,
+    ) -> Result<(Vec<Origin>, SourceNotes), TransferError> {
         if first.field("cluster_enabled") != "1" {
             let replicas =
                 listed_replicas(&first.info).filter_map(|it| it.addr.parse::<BackendAddr>().ok());
@@ -241,8 +249,10 @@ impl ImportSource {
     }
 
     /// The primary with the data that the last attempt has followed, or any node of its cluster. Otherwise the given server.
-    /// That also comes first while it is a primary with keys: the other one may only be a replica that was detached.
-    async fn entrance(&self) -> Result<Asked, TransferError> {
+    ///
+    /// If both are primaries with keys, the other one may have taken over, or only have been detached. The import then does not
+    /// change to it. If it follows it already, the text names the doubt.
+    async fn entrance(&self) -> Result<(Asked, Option<String>), TransferError> {
         let is_heir = |asked: &Asked| match self.notes.history.as_str() {
             "" => asked.field("cluster_enabled") == "1",
             history => {
@@ -251,14 +261,23 @@ impl ImportSource {
         };
         let given = self.primary_behind(&self.addr).await;
         let is_in_use = |it: &Asked| *it.conn.addr() == self.addr && key_count(&it.info) > 0;
-        if !given.as_ref().is_ok_and(|it| is_heir(it) || is_in_use(it)) {
+        let is_rival = given.as_ref().is_ok_and(is_in_use);
+        if !given.as_ref().is_ok_and(is_heir) {
             for other in self.notes.others.iter().filter_map(|addr| addr.parse().ok()) {
                 if let Some(heir) = self.primary_behind(&other).await.ok().filter(is_heir) {
-                    return Ok(heir);
+                    if is_rival && !self.notes.run_ids.iter().any(|id| id == heir.field("run_id")) {
+                        continue;
+                    }
+                    let doubt = is_rival.then(|| format!(
+                        "the import follows {}, but {} is a primary with keys again: stop the outdated one, or make it a replica of the other",
+                        heir.conn.addr(),
+                        self.addr
+                    ));
+                    return Ok((heir, doubt));
                 }
             }
         }
-        given
+        given.map(|asked| (asked, None))
     }
 
     async fn primary_behind(&self, addr: &BackendAddr) -> Result<Asked, TransferError> {

@@ -19,6 +19,9 @@ pub(super) async fn warnings(
         (is_replica && info_field(&info, "min_slaves_good_slaves").is_some()).then(|| {
             format!("{addr} counts the import for its `min-replicas-to-write`: raise that by one until the import ends")
         }),
+        (is_replica && info_field(&info, "valkey_version").is_some() && info_field(&info, "cluster_enabled") == Some("1")).then(|| {
+            format!("{addr} may refuse CLUSTER SETSLOT while the import follows it: do not reshard until the import ends")
+        }),
         (feed == ImportFeed::Tracking && memory.evicts && memory.limit > 0).then(|| {
             format!("if the dashboard stalls, the names of changed keys wait in {addr}, which may evict keys for them: its `client-output-buffer-limit` for pubsub is their limit")
         }),

@@ -45,6 +45,29 @@ fn so_is_a_given_replica_that_is_promoted_beside_its_primary() {
 }
 
 #[test]
+fn the_end_waits_while_the_replaced_source_is_a_primary_again() {
+    let options = source().redis7().option("appendonly", "yes").option("appendfsync", "always");
+    let (mut primary, product) = (options.start(), product());
+    let replica = source().redis7().replica_of(&primary).start();
+    send(&primary, "SET a 1");
+    replica.wait_for_writes_of(&primary);
+    product.expect(&format!("import start {} --wait", primary.addr()), "all keys are copied");
+    primary.kill();
+    send(&replica, "REPLICAOF NO ONE;SET a 2");
+    product.wait_reply("GET a", "$1\r\n2");
+    product.wait_following(2);
+    primary.restart();
+    wait_until("it has loaded its file", DEADLINE, || {
+        let reply = primary.client().text(&["EXISTS", "a"]);
+        (reply == ":1\r\n").then_some(()).ok_or(reply)
+    });
+    product.refuse("import finish", "is a primary with keys again");
+    primary.kill();
+    product.expect("import finish", "accepts writes");
+    assert_eq!(product.reply("GET a"), "$1\r\n2\r\n");
+}
+
+#[test]
 fn a_detached_replica_does_not_replace_a_source_that_has_restarted_with_its_keys() {
     let options = source().redis7().option("appendonly", "yes").option("appendfsync", "always");
     let (mut primary, mut product) = (options.start(), product());

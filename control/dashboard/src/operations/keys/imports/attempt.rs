@@ -366,11 +366,15 @@ impl Attempt<'_> {
                                 "a source has restarted, or another server has taken over from it"
                                     .to_owned(),
                         }),
-                        _ => Ok(()),
+                        found => Ok(found.ok().and_then(|it| it.doubt)),
                     }
                 };
-                self.step(checked, search).await?;
+                let doubt = self.step(checked, search).await?;
                 searched_at = Instant::now();
+                if is_checked && doubt.is_some() {
+                    imports.end_task(None, doubt);
+                    continue;
+                }
             }
             if let Some(task) = task {
                 imports.report.borrow_mut().keys_total = self.step(checked, import.keys()).await?;
