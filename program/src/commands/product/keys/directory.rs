@@ -79,7 +79,11 @@ impl BackupDirectory {
         let is_good = |(_, manifest): &(PathBuf, Manifest)| manifest.untested.count == 0;
         let good =
             Vec::from_iter(complete.iter().filter(|it| is_good(it)).map(|(_, it)| it.time_ms));
-        let kept = kept_times(&good, keep, new);
+        // A group only remembers its last loss.
+        let all = complete.iter().map(|(_, manifest)| manifest).chain([new]);
+        let losses =
+            Vec::from_iter(all.flat_map(|it| &it.facts).flat_map(|facts| facts.loss_times.clone()));
+        let kept = kept_times(&good, keep, new.time_ms, &losses);
         complete.retain(|(_, manifest)| !kept.contains(&manifest.time_ms));
         for (path, manifest) in &complete {
             // Without the manifest, the rest is no backup.
@@ -99,10 +103,9 @@ impl BackupDirectory {
 }
 
 /// Of the times of older backups, the latest ones, and the last one before each recent loss: only that has the lost keys.
-fn kept_times(older: &[u64], keep: NonZeroUsize, new: &Manifest) -> Vec<u64> {
-    let losses =
-        new.facts.iter().flat_map(|facts| &facts.loss_times).map(|time| time.saturating_mul(1000));
-    let recent = losses.filter(|loss_ms| new.time_ms.saturating_sub(*loss_ms) < LOSS_KEPT_MS);
+fn kept_times(older: &[u64], keep: NonZeroUsize, now_ms: u64, losses: &[u64]) -> Vec<u64> {
+    let losses = losses.iter().map(|time| time.saturating_mul(1000));
+    let recent = losses.filter(|loss_ms| now_ms.saturating_sub(*loss_ms) < LOSS_KEPT_MS);
     // The time of a loss is rounded down, so a backup in that second may be from before it, or not.
     let bounds = recent.flat_map(|loss_ms| [loss_ms, loss_ms.saturating_add(1000)]);
     let before = bounds.filter_map(|bound| older.iter().rfind(|time| **time < bound));
