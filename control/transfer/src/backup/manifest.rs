@@ -16,10 +16,15 @@ use serde::{Deserialize, Serialize};
 /// Its name in the directory of a backup.
 pub const MANIFEST_NAME: &str = "manifest.json";
 
-pub(super) const FORMAT: u64 = 1;
+const FORMAT: u64 = 2;
 pub(super) const VALUES: &str = "as stored on the servers: compressed values stay compressed";
 
 const BYTES_MAX: u64 = 8 << 20;
+
+/// The oldest format for a backup with these rules. Joins are new in format 2.
+pub(super) fn format_for(rules: &[PlacementRule]) -> u64 {
+    if rules.iter().any(PlacementRule::is_join) { FORMAT } else { 1 }
+}
 
 /// See the module.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -131,11 +136,18 @@ mod tests {
          "changes":{"name":"group-1.changes","bytes":1,"crc64":"00"}}]}"#;
 
     #[test]
+    fn only_joins_need_the_second_format() {
+        for (rule, format) in [("a*", 1), ("@join:a*", 2)] {
+            assert_eq!(format_for(&[rule.parse().unwrap()]), format);
+        }
+    }
+
+    #[test]
     fn only_a_whole_manifest_of_a_known_format_is_read() {
         assert_eq!(Manifest::parse(FIRST.as_bytes()).unwrap().bytes(), 10);
         assert!(Manifest::parse(format!("\u{feff}{FIRST}").as_bytes()).is_ok());
         for (old, new, expected) in [
-            (r#""format":1"#, r#""format":2"#, "it has format 2"),
+            (r#""format":1"#, r#""format":3"#, "it has format 3"),
             ("group-1.rdb", "../group-1.rdb", "not the name of a file"),
             ("0-1023", "1-1023", "each slot once"),
             ("}}]}", "}}", "line 3"),

@@ -26,7 +26,7 @@ use tokio::time::timeout;
 use super::changed::check_replayable;
 use super::check::KeyCounter;
 use super::files::ChangeFile;
-use super::manifest::{FORMAT, MANIFEST_NAME, Manifest, SavedFile, SavedGroup, VALUES};
+use super::manifest::{MANIFEST_NAME, Manifest, SavedFile, SavedGroup, VALUES, format_for};
 use super::tested::add_untested;
 use crate::copy::link::{ReplicaLink, Wanted};
 use crate::copy::source::{ServerVersion, position_in};
@@ -199,7 +199,7 @@ impl KeySave {
             tokio::try_join!(biased; marked, try_join_all(groups))?;
         let (product_name, rules) = (layout.product_name.clone(), layout.rules.clone());
         let manifest = Manifest {
-            format: FORMAT,
+            format: format_for(&rules),
             product_name,
             time_ms,
             held_ms,

@@ -57,7 +57,9 @@ async fn fork(
             Ok(KeyHold::Later(_)) if Instant::now() < end => None,
             Ok(KeyHold::Later(reason) | KeyHold::Impossible(reason)) => return Ok(Err(reason)),
             Ok(KeyHold::Refused(text)) => return Err(TransferError::Failed { text }),
-            // A dashboard of 0.3.0 does not know the order.
+            Err(error) if format!("{error:#}").contains("unknown variant") => {
+                return Ok(Err("the leading dashboard is older than 0.4.0".to_owned()));
+            }
             Err(error) => Some(format!("{error:#}")),
         };
         drop(save);
