@@ -15,7 +15,8 @@ impl PrimaryLosses {
     }
 
     /// A value that changes with each sign.
-    pub(crate) fn mark(&self) -> NonZeroU64 {
+    #[must_use]
+    pub fn mark(&self) -> NonZeroU64 {
         NonZeroU64::MIN.saturating_add(self.0.load(Ordering::Relaxed))
     }
 }

@@ -67,7 +67,7 @@ impl Plan {
                 let locks = (!table.locks().is_empty()).then(|| table.locks_without(&slots));
                 Self { locks, ..Self::plain(fill.changes, fill.cut_off_after) }
             }
-            Order::Update(UpdateSlots { changes, give_up_after }) => {
+            Order::Update(UpdateSlots { changes, give_up_after, .. }) => {
                 let all = Self::of(table, Order::Fill(FillSlots { changes, cut_off_after: None }))?;
                 let is_changed =
                     |(slot, new): &&(SlotId, SlotAssignment)| table.assignment(*slot) != new;

@@ -1,12 +1,14 @@
 //! The fills of a dashboard. It repeats them, and sends all slots after a failure, so one slow server must not let the clients of
 //! all others wait: only slots that change are held.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
 use routing::{SlotAssignment, SlotId};
 
 use super::{FillError, Filled, Order, TopologyActor};
+use crate::server_state::primary_losses::PrimaryLosses;
 
 /// Assigns slots like [`super::FillSlots`], but does not wait for the requests of slots that keep their assignment.
 #[derive(Message)]
@@ -16,12 +18,23 @@ pub struct UpdateSlots {
     pub changes: Vec<(SlotId, SlotAssignment)>,
     /// It fails after this time, if that is shorter than `fill_timeout`.
     pub give_up_after: Option<Duration>,
+    /// Gets a note if it shows that the proxy has missed a failover.
+    pub losses: Arc<PrimaryLosses>,
 }
 
 impl Handler<UpdateSlots> for TopologyActor {
     type Result = ResponseFuture<Result<Filled, FillError>>;
 
     fn handle(&mut self, update: UpdateSlots, ctx: &mut Self::Context) -> Self::Result {
+        // A promotion locks its slots first, and a migration names its source.
+        let is_missed = |(slot, new): &(SlotId, SlotAssignment)| {
+            let old = self.table.assignment(*slot);
+            let is_prepared = old.is_locked || old.is_migrating() || new.is_migrating();
+            !is_prepared && old.primary.is_some() && old.primary != new.primary
+        };
+        if update.changes.iter().any(is_missed) {
+            update.losses.note();
+        }
         self.take(Order::Update(update), ctx)
     }
 }

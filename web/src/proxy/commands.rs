@@ -131,7 +131,8 @@ pub(crate) async fn fill_slots(
         if forms.iter().any(|form| form.refuse_cycle) {
             admin.topology.send(BeginMigration(fill)).timeout(FILL_TIMEOUT).await
         } else if announcement.is_some() && fill.cut_off_after.is_none() {
-            let update = UpdateSlots { changes: fill.changes, give_up_after };
+            let losses = std::sync::Arc::clone(&admin.shared.primary_losses);
+            let update = UpdateSlots { changes: fill.changes, give_up_after, losses };
             admin.topology.send(update).timeout(FILL_TIMEOUT).await
         } else {
             admin.topology.send(fill).timeout(FILL_TIMEOUT).await
