@@ -240,6 +240,34 @@ fn a_drain_keeps_its_group_if_the_target_has_lost_the_keys_even_with_a_confirmat
 }
 
 #[test]
+fn a_drain_ends_although_the_replica_of_its_group_is_dead() {
+    note_fault();
+    let mut scene = Scene::start(2);
+    let replica = scene.add_replica(1);
+    scene.count_until(|product| product["groups"][0]["servers"][1]["sync"] == "synced");
+    scene.servers[replica].kill();
+    scene.dashboard.confirm(&json!({"order": "drain_group", "group": 1})).unwrap();
+    scene.count_until(|product| sizes(product) == [1024]);
+    check_keys(&mut scene.proxy.client(), KEYS, 10);
+}
+
+#[test]
+fn slots_that_are_leaving_a_server_cannot_be_moved_to_it() {
+    let mut scene = Scene::start(2);
+    scene.begin_copy();
+    let (dashboard, source) = (scene.dashboard.addr(), scene.servers[0].addr());
+    let line = format!("admin --dashboard {dashboard} slots move --slots 0-9 --to {source}");
+    let output =
+        integration::proxy::command(scene.dir.path()).args(line.split(' ')).output().unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        !output.status.success() && error.contains("migrating to group 2 already"),
+        "{output:?}"
+    );
+    scene.finish(&[0, 1024]);
+}
+
+#[test]
 fn a_consent_to_a_copy_is_none_to_moving_keys_one_by_one() {
     note_fault();
     let mut scene = Scene::start(2);

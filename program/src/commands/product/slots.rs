@@ -69,7 +69,16 @@ async fn start(
         report = dashboard.product().await?;
     }
     let group = target(&report, args)?.with_context(|| format!("no group has {}", args.to))?;
-    let (id, new) = (group.id, args.slots.iter().filter(|slot| !group.slots.contains(*slot)));
+    // The dashboard refuses those that are leaving the group.
+    let moving = report.moving_slots();
+    let is_leaving = |slot| {
+        moving.contains(slot)
+            && !report.migrations.iter().any(|it| it.target == group.id && it.slots.contains(slot))
+    };
+    let (id, new) = (
+        group.id,
+        args.slots.iter().filter(|slot| !group.slots.contains(*slot) || is_leaving(*slot)),
+    );
     let slots: Vec<(u16, u16)> = new.map(|slot| (slot.number(), id)).collect();
     let mut state = if slots.is_empty() { "done" } else { "queued" };
     if !slots.is_empty() {

@@ -6,7 +6,7 @@
 //! |-----------------------------|-----------------------------------------------------|
 //! | has slots without an action | their migrations are requested                      |
 //! | has slots that migrate      | none                                                |
-//! | has leftovers of a copy     | none while its primary answers                      |
+//! | has leftovers of a copy     | none while its primary has keys                     |
 //! | has keys, but no slots      | none without a confirmation: a problem shows this   |
 //! | has neither                 | it is removed                                       |
 //!
@@ -143,11 +143,13 @@ impl Migrations {
             return Ok(());
         }
         // Their deletion checks that the new owners have the keys.
-        if let Some(primary) = members.servers.first()
-            && control.read(|product| groups_with_leftovers(product).contains(&group))
-            && control.servers.info(&primary.addr).await.is_ok()
+        if control.read(|product| groups_with_leftovers(product).contains(&group))
+            && copies::risk_of_group(control, group).await.is_some()
         {
-            return Ok(());
+            let error = self.leftover_errors.borrow().get(&group).cloned();
+            let stalled =
+                |error| DashboardError::Server(format!("its old keys cannot be deleted: {error}"));
+            return error.map(stalled).map_or(Ok(()), Err);
         }
         if !is_confirmed {
             guard::check(Consent::Missing, copies::risk_of_group(control, group).await)?;
