@@ -174,6 +174,11 @@ impl RuleChange<'_> {
             .chain(gathering)
             .chain(found.risk_of_hidden())
             .reduce(|first, second| format!("{first}; {second}"));
+        if let Some(risk) =
+            plan.risk.as_mut().filter(|_| found.is_partial && found.hidden.is_none())
+        {
+            risk.push_str("; the plan has not seen all keys, so a confirmation also accepts that stray copies of deleted keys return");
+        }
         Ok(plan)
     }
 
