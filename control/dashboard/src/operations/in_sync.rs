@@ -235,7 +235,14 @@ pub(crate) fn problems(control: &Control, all: &BTreeMap<u16, Comparison>) -> Ve
             let text = format!("group {}: it is unknown whether the replica {addr} executes all writes, because it does not count refused commands: upgrade it to Redis 6 or later", group.id);
             Some(Problem::new(ProblemKind::UncheckedReplica, text).of_group(group.id).warning())
         };
+        let unlike = |group: &Group| {
+            let has_file = |addr: &String| control.servers.last_state(addr).filter(|it| !it.is_loading && !it.is_rewriting).map(|it| it.aof_bytes.is_some());
+            let members = durability.set_of(group.id).members;
+            let [with, without] = [true, false].map(|wanted| members.keys().find(|addr| has_file(addr) == Some(wanted)));
+            let text = format!("group {}: {} has no append-only file, unlike {}. If it is the last one to stop, the group returns with old keys: give all servers the same persistence", group.id, without?, with?);
+            Some(Problem::new(ProblemKind::DifferentSettings, text).of_group(group.id).warning())
+        };
         let groups = product.groups().filter(|group| used.contains(&group.id));
-        groups.filter_map(|group| problem(group).or_else(|| uncounted(group))).collect()
+        groups.filter_map(|group| problem(group).or_else(|| uncounted(group)).or_else(|| unlike(group))).collect()
     })
 }

@@ -122,13 +122,17 @@ fn a_member_with_an_append_only_file_serves_before_one_with_an_old_snapshot() {
     for with_file in [0, 1] {
         let options = |at| if at == with_file { server() } else { RedisServer::options() };
         let mut scene = Scene::of_servers("on", "10m", KeywayProxy::options(), [0, 1].map(options));
-        assert_eq!(scene.ask("MSET {x}a old {x}b old {x}c old"), "+OK");
+        let others = Vec::from_iter((0..50).map(|number| format!("{{x}}{number}")));
+        assert_eq!(scene.ask(&format!("MSET {} old {{x}}a old", others.join(" old "))), "+OK");
+        scene.wait("the difference is a warning", |product| {
+            product["warnings"].to_string().contains("has no append-only file")
+        });
         scene.servers[1 - with_file].client().command(&["SAVE"]);
         assert_eq!(scene.ask("SET {x}a new"), "+OK");
-        assert_eq!(scene.ask("DEL {x}b"), ":1");
+        assert_eq!(scene.ask(&format!("DEL {}", others.join(" "))), ":50");
         scene.servers[..2].iter_mut().for_each(RedisServer::kill);
         (0..2).for_each(|at| scene.servers[at].restart_with(|_| options(at)));
         assert!(scene.served("GET {x}a").ends_with("new"));
-        assert_eq!(scene.ask("EXISTS {x}b"), ":0");
+        assert_eq!(scene.ask("EXISTS {x}0"), ":0");
     }
 }

@@ -68,10 +68,10 @@ impl Ends {
 
     /// An estimate if only one of them has an append-only file: that is newer than any snapshot, unless it was lost.
     fn of_unlike(primary: &ServerState, replica: &ServerState) -> Option<Self> {
-        let end = |own: &ServerState, other: &ServerState| {
+        let end = |own: &ServerState| {
             let has_file = own.aof_bytes.is_some();
             let bytes = if has_file { u64::MAX.into() } else { 0 };
-            let is_lost = has_file && own.keys.saturating_add(own.expired_keys) < other.keys / 2;
+            let is_lost = has_file && own.keys == 0 && own.aof_bytes <= own.aof_base;
             (!is_lost).then_some(DataEnd {
                 bytes,
                 deletions: 0,
@@ -79,7 +79,7 @@ impl Ends {
                 is_converted: true,
             })
         };
-        Some(Self { replica: end(replica, primary)?, primary: end(primary, replica)? })
+        Some(Self { replica: end(replica)?, primary: end(primary)? })
     }
 
     /// The ends of uneven files as offsets. They are only known to be equal if both still have their stored sizes.
