@@ -11,7 +11,7 @@
 //! | `certificates.rs` | the authority, and the certificates that it signs              |
 //! | `files.rs`        | all files of a site, from `templates/`                         |
 //! | `directory.rs`    | reads the site, and writes the files                           |
-//! | `edits.rs`        | gives a new machine the edited settings of the others          |
+//! | `edits.rs`        | keeps edited settings, also for a new machine                  |
 //! | `steps.rs`        | the commands that the operator runs afterwards                 |
 
 mod certificates;
@@ -46,8 +46,7 @@ pub(crate) fn run(args: &SetupArgs) -> Result<String> {
     files.extend(new_key.map(|key| (directory::AUTHORITY_KEY.to_owned(), key)));
     let inherit = |before| edits::inherited(&directory, (before, &site), &files, args.yes);
     let inherited = before.as_ref().map(inherit).transpose()?.unwrap_or_default();
-    let changed = directory.write(&mut site, &files, args.yes)?;
-    inherited.iter().try_for_each(|(name, text)| directory.replace(name, text.as_bytes()))?;
+    let changed = directory.write(&mut site, (&files, &inherited), args.yes)?;
     let text = steps::text(args, before.as_ref(), &site, &changed);
     if !changed.is_empty() {
         directory.replace("steps.txt", text.as_bytes())?;

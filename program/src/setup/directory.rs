@@ -83,11 +83,11 @@ impl Directory {
         String::from_utf8(key).context("read ca.key")
     }
 
-    /// Returns the paths of the files that it has written.
+    /// Returns the paths of the files that it has written. Those in `with_edits` get that content, and count as edited.
     pub(super) fn write(
         &self,
         site: &mut Site,
-        files: &Files,
+        (files, with_edits): (&Files, &Files),
         is_confirmed: bool,
     ) -> Result<Vec<String>> {
         let (mut changed, mut edited) = (Vec::new(), Vec::new());
@@ -105,10 +105,13 @@ impl Directory {
             *known = format!("{known} {own}");
             changed.push((name, text));
         }
+        let lost = Vec::from_iter(
+            edited.iter().map(|(name, _)| *name).filter(|name| !with_edits.contains_key(*name)),
+        );
         ensure!(
-            edited.is_empty() || is_confirmed,
+            lost.is_empty() || is_confirmed,
             "nothing was changed, because you have edited files that have to change: {}. To replace them, repeat the command with --yes, and make your edits again",
-            Vec::from_iter(edited.iter().map(|(name, _)| *name)).join(", ")
+            lost.join(", ")
         );
         fs::set_permissions(&self.path, Permissions::from_mode(PRIVATE_MODE))?;
         self.save(site)?;
@@ -116,7 +119,7 @@ impl Directory {
             self.replace(&format!("{name}.edited"), &content)?;
         }
         for (name, text) in &changed {
-            self.replace(name, text.as_bytes())?;
+            self.replace(name, with_edits.get(*name).unwrap_or(text).as_bytes())?;
         }
         let own = files.iter().map(|(name, text)| (name.clone(), checksum(text.as_bytes())));
         site.checksums.extend(own);

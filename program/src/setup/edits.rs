@@ -1,4 +1,5 @@
-//! Gives a new machine the settings that the operator has changed on all others, such as passwords and compression.
+//! Keeps the settings that the operator has changed, such as passwords and compression: a new machine gets those of all others, and
+//! a file that is written again gets its own.
 
 use anyhow::{Result, ensure};
 
@@ -6,7 +7,8 @@ use super::directory::Directory;
 use super::files::{self, Files};
 use super::site::Site;
 
-const SETTINGS_FILES: [&str; 2] = ["etc/keyway/keyway.toml", "etc/keyway/server.conf"];
+const SETTINGS_FILES: [&str; 3] =
+    ["etc/keyway/keyway.toml", "etc/keyway/server.conf", "etc/keyway/server.env"];
 
 /// How a file differs from the one that `setup` has written. Comments do not count.
 #[derive(Default, PartialEq, Eq)]
@@ -27,13 +29,22 @@ impl Edit {
         Self { removed: only_in(written, found), added: only_in(found, written) }
     }
 
-    fn apply(&self, text: &str) -> String {
+    /// Whether both add a line for the same setting.
+    fn overlaps(&self, other: &Self) -> bool {
+        let name = |line: &String| line.split([' ', '=']).next().map(str::to_owned);
+        self.added.iter().any(|own| other.added.iter().any(|line| name(line) == name(own)))
+    }
+
+    /// `None`: there is no edit, or it has changed a line that is different now.
+    fn apply(&self, text: &str) -> Option<String> {
+        let fits = self.removed.iter().all(|removed| text.lines().any(|line| line == removed));
         let kept = text.lines().filter(|line| !self.removed.iter().any(|it| it == line));
-        kept.chain(self.added.iter().map(String::as_str)).flat_map(|line| [line, "\n"]).collect()
+        let lines = kept.chain(self.added.iter().map(String::as_str));
+        (fits && *self != Self::default()).then(|| lines.flat_map(|line| [line, "\n"]).collect())
     }
 }
 
-/// The edited files of the new machines. `files` are those of the site now.
+/// The files to which edits have to be applied: those of new machines, and edited ones that change. `files` are those of the site now.
 pub(super) fn inherited(
     directory: &Directory,
     (before, site): (&Site, &Site),
@@ -42,26 +53,28 @@ pub(super) fn inherited(
 ) -> Result<Files> {
     let (written, mut inherited) = (files::of(before, directory.absolute()?)?, Files::new());
     let new_hosts = Vec::from_iter(site.hosts().filter(|host| !before.has(host)));
-    for name in SETTINGS_FILES.into_iter().filter(|_| !new_hosts.is_empty()) {
+    let mut apply = |edit: &Edit, path: String| {
+        let changed = files.get(&path).filter(|text| written.get(&path) != Some(text));
+        inherited.extend(changed.and_then(|text| edit.apply(text)).map(|text| (path, text)));
+    };
+    for name in SETTINGS_FILES {
         let mut edits = Vec::new();
         for path in before.hosts().map(|host| format!("{host}/{name}")) {
-            let (Some(written), Some(found)) = (written.get(&path), directory.read(&path)?) else {
-                continue;
-            };
-            edits.push(Edit::of(written, &String::from_utf8_lossy(&found)));
+            if let Some((written, found)) = written.get(&path).zip(directory.read(&path)?) {
+                let edit = Edit::of(written, &String::from_utf8_lossy(&found));
+                if files.get(&path).is_some_and(|new| !edit.overlaps(&Edit::of(written, new))) {
+                    apply(&edit, path);
+                }
+                edits.push(edit);
+            }
         }
         edits.dedup();
         ensure!(
-            edits.len() <= 1 || is_confirmed,
+            edits.len() <= 1 || new_hosts.is_empty() || is_confirmed,
             "nothing was changed, because the machines have different edits in {name}. Make them equal, or repeat the command with --yes, and edit the file of the new machine before you install it"
         );
-        let [edit] = &edits[..] else { continue };
-        for path in new_hosts
-            .iter()
-            .filter(|_| *edit != Edit::default())
-            .map(|host| format!("{host}/{name}"))
-        {
-            inherited.extend(files.get(&path).map(|text| (path.clone(), edit.apply(text))));
+        if let [edit] = &edits[..] {
+            new_hosts.iter().for_each(|host| apply(edit, format!("{host}/{name}")));
         }
     }
     Ok(inherited)

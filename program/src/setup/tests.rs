@@ -164,6 +164,15 @@ fn a_new_machine_gets_the_edits_that_all_others_have() {
     }
     assert!(scene.read("d/etc/keyway/keyway.toml").contains("machine_id = \"d\""));
     assert!(scene.changes("").is_empty());
+
+    // The list of the members of etcd changes on all machines.
+    scene.run("e --replace c").unwrap();
+    for host in ["a", "d", "e"] {
+        let text = scene.read(&format!("{host}/etc/keyway/keyway.toml"));
+        assert!(text.contains(edits[0].2) && text.contains("e:2379"), "{text}");
+        assert!(!text.contains("c:2379"), "{text}");
+    }
+    assert!(scene.changes("").is_empty());
 }
 
 #[test]
@@ -176,6 +185,13 @@ fn different_edits_need_consent_before_a_machine_is_added() {
     scene.run("d --yes").unwrap();
     assert!(!scene.read("d/etc/keyway/server.conf").contains("maxclients"));
     assert_eq!(scene.read(name), before[name]);
+}
+
+#[test]
+fn an_added_line_does_not_override_a_new_option_silently() {
+    let (scene, name) = (Scene::new("a b c"), "b/etc/keyway/server.conf");
+    std::fs::write(scene.path(name), scene.read(name) + "maxmemory 3gb\n").unwrap();
+    assert!(scene.run("--memory 2gb").unwrap_err().contains(name));
 }
 
 #[test]
