@@ -252,6 +252,31 @@ fn a_drain_ends_although_the_replica_of_its_group_is_dead() {
 }
 
 #[test]
+fn a_replica_that_has_missed_a_clean_up_deletes_its_keys_after_its_promotion() {
+    note_fault();
+    let mut scene = Scene::start(2);
+    let replica = scene.add_replica(2);
+    scene.count_until(|product| product["groups"][1]["servers"][1]["sync"] == "synced");
+    scene.begin_copy();
+    scene.servers[replica].wait_for_writes_of(&scene.servers[1]);
+    let denied = scene.servers[1].client().text(&["ACL", "SETUSER", "default", "-psync", "-sync"]);
+    assert_eq!(denied, "+OK\r\n");
+    scene.servers[replica].client().command(&["CLIENT", "KILL", "TYPE", "master"]);
+    scene
+        .dashboard
+        .expect(&json!({"order": "cancel_migrations", "slots": Vec::from_iter(0..1024)}));
+    scene.count_until(|product| product["warnings"].to_string().contains("no replica of"));
+    assert!(keys(&scene.servers[replica]) > 0);
+    scene.servers[1].kill();
+    let order = json!({"order": "promote", "group": 2, "addr": scene.servers[replica].addr()});
+    wait_until("it is promoted", DEADLINE, || scene.dashboard.confirm(&order));
+    wait_until("it has no keys", DEADLINE, || match keys(&scene.servers[replica]) {
+        0 => Ok(()),
+        count => Err(count),
+    });
+}
+
+#[test]
 fn slots_that_are_leaving_a_server_cannot_be_moved_to_it() {
     let mut scene = Scene::start(2);
     scene.begin_copy();

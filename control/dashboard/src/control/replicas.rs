@@ -4,7 +4,9 @@
 //! |--------------------------------|-------------------------------|-------------------------------|
 //! | has durable writes             | the whole in-sync set         | the same                      |
 //! | has `failover = "on"`          | a replica that can take over  | the same                      |
-//! | needs an operator for failovers | the same                     | none is named                 |
+//! | needs an operator for failovers | the same                     | none; see below               |
+//!
+//! Leftovers also wait there for a replica that is not known to be behind. After its promotion, nothing would delete them.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -50,6 +52,18 @@ impl Control {
                 .then(|| Box::pin(self.confirm_set(group, side)) as Confirmation<'_>),
             readers,
         }
+    }
+
+    /// The replicas of a group whose leftovers are deleted.
+    pub(crate) fn awaited_for_leftovers(&self, group: u16) -> AwaitedReplicas<'_> {
+        let mut awaited = self.awaited_replicas(group, Side::Source);
+        if self.settings.failover.mode != FailoverMode::On {
+            let lineage = self.histories.of(group);
+            let is_current = |addr: &str| lineage.servers.get(addr).is_some_and(|it| !it.is_behind);
+            let has_current = self.read(|product| followers(product, group).any(is_current));
+            awaited.candidates = has_current.then(|| self.candidates(group)).flatten();
+        }
+        awaited
     }
 
     fn candidates(&self, group: u16) -> Option<Rc<Replicas>> {

@@ -26,7 +26,10 @@ struct Cleaned {
 
 impl TransferObserver for Cleaned {
     fn replicas(&self, side: Side) -> AwaitedReplicas<'_> {
-        self.control.awaited_replicas(self.group, side)
+        match side {
+            Side::Source => self.control.awaited_for_leftovers(self.group),
+            Side::Target => self.control.awaited_replicas(self.group, side),
+        }
     }
 }
 
