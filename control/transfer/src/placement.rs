@@ -26,7 +26,7 @@ use std::time::Duration;
 use admin_api::placement::{NO_JOINS, PlacementReport, RuleChangePlan};
 use admin_api::readiness::ReadinessReport;
 use futures_util::future::join_all;
-use routing::placement::{Placement, PlacementRule, RuleSet};
+use routing::placement::{KeyLink, Placement, PlacementRule, RuleSet, UseKind};
 use routing::{BackendAddr, SlotId};
 use slog::{info, warn};
 
@@ -127,6 +127,15 @@ impl RuleChange<'_> {
         })
     }
 
+    /// Whether a recorded script has used keys on a wrong server, and will not any more. The change is meant to reveal those.
+    fn repairs_script(&self, proxies: &[ProxyReports]) -> bool {
+        let [old, new] = self.placements();
+        let is_repaired = |link: &KeyLink| {
+            link.kind == UseKind::Undeclared && link.is_apart(&old) && !link.is_apart(&new)
+        };
+        usage_of(proxies).links.iter().any(is_repaired)
+    }
+
     /// Finds out what the change would do, and changes nothing.
     ///
     /// # Errors
@@ -167,12 +176,14 @@ impl RuleChange<'_> {
             )
         });
         let gathering = self.risk_of_gathering(&found);
+        let mut hidden = found.risk_of_hidden();
+        plan.warnings.extend(hidden.take_if(|_| self.repairs_script(proxies)));
         plan.risk = plan
             .risk
             .into_iter()
             .chain(wait)
             .chain(gathering)
-            .chain(found.risk_of_hidden())
+            .chain(hidden)
             .reduce(|first, second| format!("{first}; {second}"));
         if let Some(risk) =
             plan.risk.as_mut().filter(|_| found.is_partial && found.hidden.is_none())
@@ -228,7 +239,8 @@ impl RuleChange<'_> {
             let found = self.search(Goal::New, None).await?;
             check_versions(&found, proxies)?;
             // The plan may have seen only a part of the keys.
-            if let Some(risk) = found.risk_of_hidden().filter(|_| !is_confirmed) {
+            let is_expected = is_confirmed || self.repairs_script(proxies);
+            if let Some(risk) = found.risk_of_hidden().filter(|_| !is_expected) {
                 return Err(ServerError::Unfit(format!("{risk}. The option --yes accepts this")));
             }
             self.move_keys(found, &mut begun).await

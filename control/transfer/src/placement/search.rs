@@ -71,7 +71,7 @@ impl Misplaced {
         self.hidden.as_ref().map(|(key, server)| {
             format!(
                 "{server} has keys that clients do not find today, such as {key}, and the new rules reveal them. That is right if scripts \
-                 have written them. If they are stray copies, deleted keys return: delete the stray keys first"
+                 have written them. If they are stray copies, deleted keys return: delete them on that server first"
             )
         })
     }
