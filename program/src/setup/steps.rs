@@ -71,9 +71,9 @@ impl Run<'_> {
         if let Some(new) = self.site.members().find(|host| new.contains(host)).map(Host::bracketed)
         {
             etcd.push(format!(
-                "etcdctl member remove $(etcdctl member list | grep -F //{old_name}:2380 | cut -d , -f 1)"
+                "etcdctl member remove $(etcdctl member list | grep -F //{old_name}:2380 | cut -d , -f 1) \
+                 && etcdctl member add {new} --peer-urls https://{new}:2380"
             ));
-            etcd.push(format!("etcdctl member add {new} --peer-urls https://{new}:2380"));
         }
         proxy.retain(|_| !new.contains(old));
         vec![
