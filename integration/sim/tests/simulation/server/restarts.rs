@@ -237,7 +237,10 @@ impl Server {
             Some(file) if machine.life == Life::Loading => {
                 format!("0\r\nloading_total_bytes:{}", bytes(&file.store))
             }
-            _ => format!("1\r\naof_current_size:{}", self.look(|store| bytes(store))),
+            _ => format!(
+                "1\r\naof_base_size:{size}\r\naof_current_size:{}",
+                self.look(|store| bytes(store))
+            ),
         };
         format!(
             "run_id:{:040x}\r\nuptime_in_seconds:{}\r\n# Persistence\r\nloading:{}\r\naof_enabled:{file}\r\n\
