@@ -95,6 +95,8 @@ pub struct HandedState {
     #[serde(default)]
     pub(crate) acl_password: Option<PasswordHash>,
     pub(crate) replies: HandedReplies,
+    #[serde(default)]
+    pub(crate) writes: HandedWrites,
 }
 
 impl HandedState {
@@ -112,4 +114,15 @@ pub(crate) enum HandedReplies {
     None,
     /// Not that to its next request.
     SkipNext,
+}
+
+/// What WAIT has to know about the earlier writes of the client.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum HandedWrites {
+    Confirmed,
+    /// Also for an older version, which does not tell.
+    #[default]
+    Unconfirmed,
+    /// A primary has failed since an unconfirmed one.
+    MayBeLost,
 }

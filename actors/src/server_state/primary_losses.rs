@@ -4,6 +4,8 @@
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::client::handed_client::HandedWrites;
+
 /// See the module.
 #[derive(Debug, Default)]
 pub struct PrimaryLosses(AtomicU64);
@@ -18,5 +20,23 @@ impl PrimaryLosses {
     #[must_use]
     pub fn mark(&self) -> NonZeroU64 {
         NonZeroU64::MIN.saturating_add(self.0.load(Ordering::Relaxed))
+    }
+
+    /// What another process has to know about a client whose first unconfirmed write has this mark.
+    pub(crate) fn to_handed(&self, since: Option<NonZeroU64>) -> HandedWrites {
+        match since {
+            None => HandedWrites::Confirmed,
+            Some(mark) if mark == self.mark() => HandedWrites::Unconfirmed,
+            Some(_) => HandedWrites::MayBeLost,
+        }
+    }
+
+    /// The mark for such a client. This process may have seen a sign before the old one, so all its signs count.
+    pub(crate) fn mark_of(writes: HandedWrites) -> Option<NonZeroU64> {
+        match writes {
+            HandedWrites::Confirmed => None,
+            HandedWrites::Unconfirmed => Some(NonZeroU64::MIN),
+            HandedWrites::MayBeLost => Some(NonZeroU64::MAX),
+        }
     }
 }

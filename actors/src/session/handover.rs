@@ -42,9 +42,10 @@ use crate::client::handed_client::{
 use crate::client::record::Library;
 use crate::message::client_error::CloseReason;
 use crate::message::conn_mode::ConnMode;
+use crate::server_state::primary_losses::PrimaryLosses;
 use crate::servers::Servers;
 use crate::subscribers::client_topics::switch::{self, Switch};
-use crate::worker::Settings;
+use crate::worker::{Settings, Worker};
 
 /// Passes the client on as soon as possible.
 #[derive(Message)]
@@ -158,7 +159,7 @@ fn handed(session: &SessionActor) -> Result<HandedClient, CloseReason> {
             "session" => session.client.record.id, "error" => %error);
         CloseReason::Shutdown
     })?;
-    let state = session.client.to_handed(session.worker.clock.now_ms());
+    let state = session.client.to_handed(&session.worker);
     let read = [&session.input.stalled[..], &session.input.partial].into_iter();
     let unread = Vec::from_iter(read.chain(session.input.backlog.chunks())).concat().into();
     Ok(HandedClient { socket, state, unread, subscriber: None })
@@ -285,13 +286,13 @@ impl SessionActor {
 }
 
 impl ClientState {
-    fn to_handed(&self, now_ms: u64) -> HandedState {
+    fn to_handed(&self, worker: &Worker) -> HandedState {
         let record = &self.record;
         let library = record.library();
         HandedState {
             id: record.id,
             peer: record.peer,
-            age_ms: now_ms.saturating_sub(record.connected_ms),
+            age_ms: worker.clock.now_ms().saturating_sub(record.connected_ms),
             name: record.name.borrow().to_string(),
             lib_name: library.name.into(),
             lib_version: library.version.into(),
@@ -301,6 +302,7 @@ impl ClientState {
             is_authenticated: self.is_authenticated() && !self.is_acl_user(),
             acl_password: record.login().and_then(|login| login.password.clone()),
             replies: self.handed_replies(),
+            writes: worker.shared.primary_losses.to_handed(record.unconfirmed_since.get()),
         }
     }
 
@@ -317,6 +319,7 @@ impl ClientState {
         record.protocol.set(if state.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 });
         self.set_authenticated(state.is_authenticated, now_ms);
         self.restore_replies(state.replies);
+        self.record.unconfirmed_since.set(PrimaryLosses::mark_of(state.writes));
         // The old process knew what the client has written.
         self.update_primary_reads(settings, now_ms);
     }

@@ -94,6 +94,21 @@ fn concurrent_requests_do_not_get_both_servers_of_a_group_for_maintenance() {
 
 #[test]
 fn wait_reports_a_failed_primary_once_and_only_after_an_unconfirmed_write() {
+    check_wait(|_| {}, |_| {});
+}
+
+#[test]
+fn so_it_does_with_a_hot_restart_before_or_after_the_failover() {
+    let replace = |scene: &mut Scene| {
+        let new = scene.options.clone().argument("--replace").start();
+        assert!(std::mem::replace(&mut scene.proxy, new).wait_exit(DEADLINE).success());
+    };
+    check_wait(replace, |_| {});
+    check_wait(|_| {}, replace);
+}
+
+/// Takes these steps before and after a failover.
+fn check_wait(before: impl Fn(&mut Scene), after: impl Fn(&mut Scene)) {
     let mut scene = Scene::start("off", "5s", "");
     let [mut unconfirmed, mut confirmed, mut reader] = ["SET {x}a 1", "SET {x}b 1", "GET {x}old"]
         .map(|line| {
@@ -102,9 +117,11 @@ fn wait_reports_a_failed_primary_once_and_only_after_an_unconfirmed_write() {
             client
         });
     assert_eq!(confirmed.text(&["WAIT", "1", "0"]), ":1\r\n");
+    before(&mut scene);
     scene.servers[0].kill();
     scene.wait("the replica takes over", |it| it["failovers"][0].is_object());
     assert_eq!(scene.served("GET {x}old"), "$1\r\n1");
+    after(&mut scene);
     let reply = unconfirmed.text(&["WAIT", "0", "1"]);
     assert!(reply.starts_with("-ERR a primary has failed since an earlier write"), "{reply}");
     for client in [&mut unconfirmed, &mut confirmed, &mut reader] {
