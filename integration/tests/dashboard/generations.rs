@@ -246,4 +246,11 @@ fn a_group_with_two_primaries_is_only_restored_with_a_confirmation() {
     let risk = format!("{} of group 1 is a primary, too", new.addr());
     assert!(error.contains(&risk) && error.contains("--yes"), "{error}");
     admin(&dashboard, dir.path(), "state restore state.json --yes").expect("restore");
+
+    let warning = format!("have taken over since the backup: {}", new.addr());
+    drop((dashboard, new));
+    let empty = folder();
+    let dashboard = KeywayDashboard::in_directory(empty.path());
+    let text = admin(&dashboard, dir.path(), "state restore state.json").expect("restore");
+    assert!(text.contains(&warning), "{text}");
 }

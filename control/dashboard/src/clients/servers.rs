@@ -289,6 +289,14 @@ impl Servers {
         })
     }
 
+    /// Whether a server lists this function library.
+    pub(crate) async fn has_library(&self, addr: &str, name: &str) -> bool {
+        let request: &[&[u8]] = &[b"FUNCTION", b"LIST", b"LIBRARYNAME", name.as_bytes()];
+        let reply =
+            within(ANSWER_TIMEOUT, self.talk(addr, async |client| client.request(request).await));
+        reply.await.is_ok_and(|reply| reply.as_array().is_some_and(|all| !all.is_empty()))
+    }
+
     /// Deletes a function library. True if the server is known not to have it, or permits no functions.
     pub(crate) async fn delete_library(&self, addr: &str, name: &str) -> bool {
         let request: &[&[u8]] = &[b"FUNCTION", b"DELETE", name.as_bytes()];

@@ -1,11 +1,12 @@
 //! What an import must not do to its sources, to its own copy, and to the clients that read it.
 
-use integration::{DEADLINE, RedisServer, wait_until};
+use integration::{DEADLINE, KeywayDashboard, RedisServer, wait_until};
 use std::collections::BTreeSet;
 
 use integration::log::note_fault;
 use integration::raw_client::encode;
 use integration::redis_server::RedisOptions;
+use tempfile::TempDir;
 
 use super::imports::{send, source, wait_until_held};
 use super::{Plain, WITHOUT_SYNC, repeat_while};
@@ -217,4 +218,26 @@ fn writers_switch_during_a_pause_and_the_source_can_follow_the_product() {
         product.reply("INCR count");
     }
     assert_eq!(source.client().text(&["DBSIZE"]), ":101\r\n");
+}
+
+#[test]
+fn a_state_from_before_an_unfinished_import_is_only_restored_with_a_confirmation() {
+    note_fault();
+    let (source, mut product) =
+        (source().start(), Plain::start(1, &RedisServer::options().redis7()));
+    let files = TempDir::new().unwrap();
+    let file = files.path().join("state.json");
+    product.expect(&format!("state save {}", file.display()), "");
+    send(&source, "DEBUG POPULATE 100");
+    product.expect(&format!("import start {} --wait", source.addr()), "all keys are copied");
+    product.proxy.kill();
+    product.dashboard.kill();
+    product.dashboard = KeywayDashboard::in_directory(files.path());
+    product.dashboard.wait_product("it leads", DEADLINE, |_| true);
+
+    let restore = format!("state restore {}", file.display());
+    product.refuse(&restore, "has the mark of an import that has not ended");
+    product.expect(&format!("{restore} --yes"), "the product was restored");
+    assert_eq!(product.servers[0].client().text(&["FUNCTION", "LIST"]), "*0\r\n");
+    assert_eq!(product.keys(), 100);
 }

@@ -13,13 +13,14 @@ use admin_api::generation::{Generation, GroupMembers};
 use coordinator::codis3::{Group, Proxy, Slot};
 use futures_util::future::join_all;
 use routing::placement::RuleSet;
+use transfer::IMPORT_MARK;
 
 use super::backups::Backup;
 use super::tables;
 use crate::control::guard::tables::KeyEvidence;
 use crate::control::guard::{self, Consent};
 use crate::control::{Control, ProxyTable, all_slots};
-use crate::error::Result;
+use crate::error::{DashboardError, Result};
 use crate::operations::placement::risk_of_rules;
 use crate::product::{Product, ProductChange, Refusal};
 
@@ -78,8 +79,10 @@ pub(super) async fn restore(
     let all = read_tables(control, backup.proxies).await;
     // A proxy that serves clients knows better than the keys.
     let has_witness = all.iter().any(|table| table.is_online && table.has_slots());
+    // It also knows whether an import runs.
+    let marked = if has_witness { Vec::new() } else { marked_primaries(control, &new).await };
     let corrected = match by_keys || !has_witness {
-        true => check_keys(control, &mut new, by_keys, consent).await?,
+        true => check_keys(control, &mut new, by_keys, &marked, consent).await?,
         false => String::new(),
     };
     let slots = new.all_forms(&Proxy::default());
@@ -99,6 +102,7 @@ pub(super) async fn restore(
             control.read(|product| risk_of_rules(product.placement(), new.placement())),
         )?;
     }
+    unmark(control, &marked).await?;
     let plan = |product: &Product| Ok(product.changes_to(&new));
     let text = format!("the product was restored; groups: {}{corrected}", new.groups().count());
     replace(control, &all, Some(backup.generation), &text, plan).await
@@ -109,17 +113,20 @@ async fn check_keys(
     control: &Control,
     product: &mut Product,
     by_keys: bool,
+    marked: &[String],
     consent: Consent,
 ) -> Result<String> {
     let evidence = KeyEvidence::of(control, product).await;
     let (text, mut risks) = (evidence.text(), evidence.doubts);
     risks.extend(rival_primaries(control, product).await);
+    risks.extend(marked.first().map(|addr| format!("{addr} has the mark of an import that has not ended, so clients may find only a part of the keys. Let them use the sources until you have restored the product, emptied it, and repeated `import start`")));
     if !by_keys && !text.is_empty() {
         risks.push(format!("{text}: clients would not find them. `restore --by-keys` gives each slot to the group with its keys, or leaves it offline"));
     }
     guard::check(consent, (!risks.is_empty()).then(|| risks.join("; ")))?;
+    let silent = silent_replicas(control, product).await;
     if !by_keys || text.is_empty() {
-        return Ok("; servers that were added after the backup were not searched".to_owned());
+        return Ok(format!("; servers that were added after the backup were not searched{silent}"));
     }
     for (group_id, slots) in evidence.moved.into_iter().chain([(0, evidence.disputed)]) {
         product.apply(&Vec::from_iter(
@@ -128,7 +135,39 @@ async fn check_keys(
                 .map(|id| ProductChange::Slot(Slot { id, group_id, ..Slot::default() })),
         ));
     }
-    Ok(format!("; {text}"))
+    Ok(format!("; {text}{silent}"))
+}
+
+/// The primaries whose keys belong to an import.
+async fn marked_primaries(control: &Control, product: &Product) -> Vec<String> {
+    let marked = async |(_, addr): (u16, &str)| {
+        control.servers.has_library(addr, IMPORT_MARK).await.then(|| addr.to_owned())
+    };
+    join_all(product.primaries().map(marked)).await.into_iter().flatten().collect()
+}
+
+/// Removes the marks before clients can write (INVARIANT D-16). An import that this store knows removes them itself.
+async fn unmark(control: &Control, marked: &[String]) -> Result<()> {
+    for addr in marked.iter().filter(|_| control.read(|product| product.access().is_open())) {
+        if !control.servers.delete_library(addr, IMPORT_MARK).await {
+            let text = format!("{addr} has not deleted the function library {IMPORT_MARK}");
+            return Err(DashboardError::Server(text));
+        }
+    }
+    Ok(())
+}
+
+/// The end of a result, with the replicas whose roles cannot be checked.
+async fn silent_replicas(control: &Control, product: &Product) -> String {
+    let replicas = product.groups().flat_map(|group| group.servers.iter().skip(1));
+    let silent = async |addr: String| control.servers.state(&addr).await.is_err().then_some(addr);
+    let silent = join_all(replicas.map(|server| silent(server.addr.clone()))).await;
+    match Vec::from_iter(silent.into_iter().flatten()).join(", ") {
+        addrs if addrs.is_empty() => addrs,
+        addrs => format!(
+            "; warning: these replicas do not answer, and have newer keys if they have taken over since the backup: {addrs}"
+        ),
+    }
 }
 
 /// The risks of groups in which a listed replica may have taken over since the backup, and the listed primary has returned.
