@@ -130,7 +130,9 @@ async fn refresh(
     must_compare: bool,
 ) -> Result<(), String> {
     let is_behind = control.is_behind(stats);
-    if must_compare || is_behind || control.is_outdated(&proxy.token) {
+    // An old panel may only have the dashboard of the proxy's own machine, whose loss would then stop all failovers.
+    let has_old_panel = control.leases.has_old_panel(&proxy.token);
+    if must_compare || is_behind || has_old_panel || control.is_outdated(&proxy.token) {
         control.compare_proxy(proxy).await?;
     }
     if is_behind {

@@ -127,6 +127,8 @@ pub(super) async fn add_proxy(
         control.report(action).await;
         control.fill(&all_slots()).await?;
     }
+    // Its machine may also have a new dashboard.
+    control.leases.read_panel().await;
     Ok(())
 }
 
