@@ -284,6 +284,9 @@ impl<'a> Comparing<'a> {
         let mandate = self.scene.mandate;
         let is_dead = mandate.dead_for.is_some() || has_ended;
         let successor = successor.filter(|_| is_dead || *primary == PrimaryState::Lost);
+        // A primary that answers again is only replaced without a loss, so its successor has to catch up.
+        let is_linked = |it: &&Candidate| self.state(&it.addr).is_some_and(ServerState::is_linked);
+        let successor = successor.filter(|it| *primary != PrimaryState::Serving || is_linked(it));
         // A dead primary may restart at any time, also during its failover.
         let may_restart = is_dead && mandate.repairs_roles;
         let mut steps = Vec::new();

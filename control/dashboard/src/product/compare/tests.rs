@@ -344,6 +344,18 @@ fn a_primary_that_sends_data_is_not_replaced() {
 }
 
 #[test]
+fn a_parked_replica_follows_a_primary_that_answers_before_the_observers_notice_it() {
+    let mut world = World::new();
+    world
+        .die()
+        .set(R, replica("r1", "a", 500, IS_PARKED))
+        .set(S, replica("s1", "a", 500, IS_PARKED));
+    assert_eq!(world.steps(), [take_over(R)]);
+    world.set(P, primary("p1", "a", 900, ""));
+    assert_eq!(world.steps(), [follow(R), follow(S)]);
+}
+
+#[test]
 fn the_replicas_of_a_dead_primary_are_parked() {
     assert_eq!(World::new().die().steps(), [park(R), park(S), take_over(R)]);
     assert_eq!(World::new().advise().kill().steps(), []);
