@@ -1,4 +1,4 @@
-//! Closes a client whose blocking command may have taken an element: see `interruption.rs`.
+//! Closes a client whose blocking command may have taken an element (`interruption.rs`), or whose login ends before its replies.
 //!
 //! Bounds: the client is closed after at most [`UNBLOCK_TIMEOUT_MS`], or [`LAST_REPLY_TIMEOUT_MS`].
 
@@ -9,7 +9,7 @@ use crate::message::client_error::CloseReason;
 /// How long a server may take to unblock the command of a client that is closed.
 const UNBLOCK_TIMEOUT_MS: u64 = 5000;
 
-/// The same for a client that has closed its sending side. It may still read, so it outlasts a stall of a server or a replica.
+/// The same for a client that has closed its sending side, or lost its login. It may still read, so it outlasts a stall of a server or a replica.
 const LAST_REPLY_TIMEOUT_MS: u64 = 60_000;
 
 /// Interrupts the blocking command of the client. Returns false if none is running.
@@ -32,18 +32,32 @@ pub(super) fn close_later(session: &mut SessionActor, reason: CloseReason) -> bo
     let may_be_unsent = reason == CloseReason::Killed
         && session.client.blocking.is_some()
         && !session.out.is_empty();
-    if !is_running && !may_be_unsent {
+    let has_open_replies = !is_running && is_revoked_early(session);
+    if !is_running && !may_be_unsent && !has_open_replies {
         return false;
     }
     // The supervisor closes the client after this time.
-    let may_read = reason == CloseReason::ByClient && session.input.is_half_closed;
+    let may_read =
+        has_open_replies || (reason == CloseReason::ByClient && session.input.is_half_closed);
     let limit_ms = if may_read { LAST_REPLY_TIMEOUT_MS } else { UNBLOCK_TIMEOUT_MS };
     record.lingering_ms.set(Some(session.worker.clock.now_ms() + limit_ms));
     session.drain(reason);
     true
 }
 
-/// The same for a client that has closed its sending side during a blocking command.
+/// Whether a client has lost its login before the replies to requests that it was allowed to send. They may be popped jobs.
+/// Others must not receive further messages.
+fn is_revoked_early(session: &SessionActor) -> bool {
+    let record = &session.client.record;
+    let gets_messages =
+        record.topics.get().is_any() || record.is_monitor.get() || record.tracking.get().is_some();
+    record.is_revoked.get()
+        && !gets_messages
+        && session.cancellable.is_none()
+        && !(session.window.is_empty() && session.out.is_empty())
+}
+
+/// The same as [`close_later`] for a client that has closed its sending side during a blocking command.
 pub(super) fn close_after_input(session: &mut SessionActor) -> bool {
     session.input.is_half_closed = true;
     let is_closing = session.client.record.lingering_ms.get().is_some();

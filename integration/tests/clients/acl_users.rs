@@ -155,6 +155,30 @@ fn clients_are_disconnected_when_their_users_lose_access() {
 }
 
 #[test]
+fn such_a_client_first_gets_the_job_that_it_has_asked_for() {
+    let mut scene = Scene::start(SETTINGS, "~* +@all");
+    // One worker closes both clients in the same step.
+    scene.proxy.kill();
+    scene.proxy = scene.options.clone().workers(1).start();
+    let (mut worker, mut idle) = (scene.log_in("alice secret"), scene.log_in("alice secret"));
+    check(&mut worker, "RPUSH jobs 1 2", ":2");
+    scene.on_servers("CLIENT PAUSE 600000 WRITE");
+    worker.send("LPOP jobs\r\n");
+    wait_until("a server has the request", DEADLINE, || {
+        let is_blocked =
+            |it: &RedisServer| it.info("clients", "blocked_clients").as_deref() == Some("1");
+        scene.servers.iter().any(is_blocked).then_some(()).ok_or(())
+    });
+    scene.on_servers("ACL DELUSER alice");
+    idle.read_to_close();
+    worker.send("LPOP jobs\r\n");
+    scene.on_servers("CLIENT UNPAUSE");
+    assert_eq!(worker.read_reply(), b"$1\r\n1\r\n");
+    worker.read_to_close();
+    check(&mut scene.log_in("outer"), "LLEN jobs", ":1");
+}
+
+#[test]
 fn changes_on_the_servers_apply_soon_and_those_through_the_proxy_at_once() {
     let scene = Scene::start(SETTINGS, "~* +@all");
     let (mut client, mut operator) = (scene.log_in("alice secret"), scene.log_in("outer"));
