@@ -108,6 +108,8 @@ const IMPOSSIBLE: &[&str] = &[
     "store=etcd|store=zookeeper dashboard:disk|dashboard:wipe",
     "replicas=0 promotion|replica:|reads=replicas|memory=evicting",
     "memory=evicting reads=replicas",
+    // The stream alone fills such a replica. Redis 7.0 then refuses it for good, and the round cannot begin.
+    "memory=evicting client:long-pipeline",
     "replica:flush store=own|reads=replicas|memory=evicting|primary:|refusal:",
     "replica:flush move hits=target",
     "member:full store=zookeeper",
