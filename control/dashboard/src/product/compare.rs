@@ -120,6 +120,8 @@ pub(crate) struct Comparison {
     pub(crate) extents: BTreeMap<String, Extent>,
     /// The servers that were not behind when the primary was last seen.
     pub(crate) current: BTreeSet<String>,
+    /// The members of the in-sync set that have kept running, so they have all acknowledged writes.
+    pub(crate) complete: BTreeSet<String>,
     /// The server that has most of the keys which the serving primary has lost.
     pub(crate) rescuer: Option<String>,
     /// The replica that takes over, or why none does.
@@ -184,6 +186,7 @@ pub(crate) fn compare<'a>(scene: &'a Scene<'a>, lineage: &Lineage) -> Option<Com
     let current = addrs().filter(|addr| it.currency(addr).is_ok()).cloned().collect();
     let unordered = others.iter().map(|one| &one.addr).filter(|addr| it.is_unordered_member(addr));
     Some(Comparison {
+        complete: addrs().filter(|addr| it.is_complete_member(addr)).cloned().collect(),
         unordered: unordered.cloned().collect(),
         rescuer: it.rescuer(&replicas),
         lineage: it.lineage,

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 
 use integration::redis_server::RedisOptions;
 use integration::{DEADLINE, KeywayProxy, RedisServer, wait_until};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::scene::Scene;
 
@@ -47,6 +47,30 @@ fn the_member_with_the_latest_writes_serves_and_the_other_one_follows() {
         assert_eq!(scene.ask("INCR {x}count"), ":101");
         scene.wait_in_sync(shortened);
     }
+}
+
+#[test]
+fn a_member_that_has_kept_running_is_advised_if_it_cannot_take_over_by_itself() {
+    let mut scene = start("on");
+    let mut client = scene.send(&["INCR {x}count"; 100].join(";"));
+    assert!(client.read_replies(100).ends_with(b":100\r\n"));
+    // A proxy without a lease prevents the failover.
+    scene.proxy.freeze();
+    scene.wait_problem("slots cannot change until it does");
+    scene.servers[0].kill();
+    shorten_file(&scene.servers[0]);
+    scene.servers[0].restart_with(|it| it.option("repl-diskless-sync-delay", "600"));
+    let is_lost = |it: &&Value| it["kind"] == "lost_primary";
+    let lost = |it: &Value| it["details"].as_array()?.iter().find(is_lost).cloned();
+    let problem = lost(&scene.wait("the primary is lost", |it| lost(it).is_some())).unwrap();
+    assert!(
+        problem.to_string().contains(&format!("promote {}", scene.servers[1].addr())),
+        "{problem}"
+    );
+    assert!(!problem.to_string().contains("synchronize"), "{problem}");
+    scene.proxy.thaw();
+    scene.wait("the replica takes over", |it| it["failovers"][0].is_object());
+    assert_eq!(scene.served("GET {x}count"), "$3\r\n100");
 }
 
 #[test]

@@ -191,6 +191,14 @@ impl GroupFacts<'_> {
             return Problem::new(ProblemKind::LostPrimary, text).with_remedy(self.promotion(best));
         }
         let has_file = self.state(addr).is_some_and(|state| state.aof_bytes.is_some());
+        // A file loses its end in a power failure, and may have more keys for that reason.
+        if has_file && self.keys(addr) >= self.keys(best) && self.compared.complete.contains(best) {
+            let text = format!(
+                "the primary {addr} has restarted from its append-only file, which may lack the latest writes. {best} has all \
+                 acknowledged writes{why}"
+            );
+            return Problem::new(ProblemKind::LostPrimary, text).with_remedy(self.promotion(best));
+        }
         // A few more keys may be those that the last writes have deleted.
         let is_unknown = has_file
             && !self.compared.extents.contains_key(best)

@@ -102,6 +102,14 @@ impl Comparing<'_> {
                 .is_some_and(|own| self.recent().is_none_or(|last| own.offset >= last.offset()))
     }
 
+    /// See [`super::Comparison::complete`].
+    pub(super) fn is_complete_member(&self, addr: &str) -> bool {
+        let member = self.scene.members.as_ref().and_then(|members| members.get(addr));
+        self.state(addr).is_some_and(|state| member == Some(&state.run_id))
+            && !self.lineage.has_refused(addr)
+            && self.currency(addr).is_ok()
+    }
+
     /// The offset of a replica that can take over.
     fn rank(&self, server: &GroupServer, state: &ServerState) -> Result<u64, String> {
         let offset = self.currency(&server.addr)?;
