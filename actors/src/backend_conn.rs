@@ -310,6 +310,8 @@ impl Handler<Tick> for BackendConnActor {
         let is_unresponsive = late_ms >= UNRESPONSIVE_MS;
         self.status.is_unresponsive.set(is_unresponsive);
         if is_unresponsive {
+            // The dashboard may still reach it.
+            self.note_refusal(status::UNRESPONSIVE);
             suspect_slots(&self.worker);
         }
         match self.status.state() {

@@ -23,7 +23,7 @@ use crate::stats::latency::{Histogram, Snapshot};
 use crate::worker::lease::Lease;
 
 /// The reason why a backend with an open connection is reported as down.
-const UNRESPONSIVE: &str = "connected, but does not answer";
+pub(super) const UNRESPONSIVE: &str = "connected, but does not answer";
 
 /// The reason why a primary is reported as stale.
 const DEMOTED: &str = "the server is a replica and refuses writes (READONLY)";

@@ -31,9 +31,9 @@ kinds! {
             "Writes or all requests for its slots wait, or get the error of the server, such as `OOM command not allowed` or MISCONF.",
             "Correct the cause that the problem names. For OOM, `keyway admin keys usage` shows what fills the memory.";
         RefusedRequests = "refused_requests",
-            "A primary refuses the requests of a proxy, although it serves the dashboard.",
-            "The clients of that proxy get errors for these slots.",
-            "Read the logs of both. Check that this proxy has the password and the certificates for the server.";
+            "A primary refuses the requests of a proxy, or leaves them unanswered, although it serves the dashboard.",
+            "The clients of that proxy wait, or get errors for these slots.",
+            "Read the logs of both. Check that this proxy reaches the server, and has the password and the certificates for it.";
         NearlyFullPrimary = "nearly_full_primary",
             "A primary that cannot evict keys uses 90 % of its `maxmemory`.",
             "Nothing yet. At the limit, writes fail with OOM.",

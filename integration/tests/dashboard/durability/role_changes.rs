@@ -1,5 +1,7 @@
 //! What clients and operators are told around a promotion or a failover.
 
+use std::time::Duration;
+
 use integration::log::note_fault;
 use integration::{DEADLINE, KeywayProxy, RedisServer, wait_until};
 use serde_json::{Value, json};
@@ -137,4 +139,19 @@ fn wait_confirms_a_write_from_before_a_planned_promotion() {
     let order = json!({"order": "promote", "group": 1, "addr": scene.servers[1].addr()});
     scene.dashboard.expect(&order);
     assert_eq!(client.text(&["WAIT", "1", "0"]), ":1\r\n");
+}
+
+#[test]
+fn a_proxy_reports_a_primary_that_leaves_its_requests_unanswered() {
+    let options = KeywayProxy::options()
+        .reply_timeout(Duration::from_mins(10))
+        .config("fill_timeout = '11m'");
+    let scene = Scene::with("off", "10m", options);
+    pause(&scene.servers[0]);
+    let _client = scene.send("SET {x}old 2");
+    let addr = scene.servers[0].addr().to_string();
+    wait_until("the proxy reports the primary", DEADLINE, || {
+        let stats = scene.proxy.admin().get("/api/proxy/stats/{x}?from=dashboard").json();
+        stats["registration"]["refusals"].get(&addr).map(drop).ok_or(stats["registration"].clone())
+    });
 }
