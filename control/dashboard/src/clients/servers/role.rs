@@ -19,6 +19,9 @@ use crate::product::{PARKED, ServerState};
 /// The name in all versions, and that since Redis 5.
 const COMMANDS: [&str; 2] = ["SLAVEOF", "REPLICAOF"];
 
+/// So the clients of a server notice its new role.
+const KILL_CLIENTS: [&[u8]; 4] = [b"CLIENT", b"KILL", b"TYPE", b"normal"];
+
 /// The role that a server gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NewRole<'a> {
@@ -86,16 +89,10 @@ impl Servers {
             // Its replicas connect later.
             client.request(&[b"CONFIG", b"SET", b"min-slaves-to-write", b"0"]).await?;
         }
-        let mut answer = Value::as_error(
-            &client.request(&[b"SLAVEOF", host.as_bytes(), port.as_bytes()]).await?,
-        )
-        .map(str::to_owned);
+        let [old_name, new_name] = COMMANDS.map(|name| [name, host, port].map(str::as_bytes));
+        let mut answer = request_role(client, &old_name, role).await?;
         if answer.as_deref().is_some_and(is_unavailable) {
-            answer = client
-                .request(&[b"REPLICAOF", host.as_bytes(), port.as_bytes()])
-                .await?
-                .as_error()
-                .map(str::to_owned);
+            answer = request_role(client, &new_name, role).await?;
         }
         if let Some(reply) = answer {
             return Err(ClientError::Refused { command: "REPLICAOF".to_owned(), reply });
@@ -103,14 +100,33 @@ impl Servers {
         if role == NewRole::Parked {
             return Ok(None);
         }
-        // So its clients notice the new role.
-        client.request(&[b"CLIENT", b"KILL", b"TYPE", b"normal"]).await?;
         if primary.is_some() {
+            client.request(&KILL_CLIENTS).await?;
             revoke_source_users(client).await?;
             remove_script_users(client).await?;
         }
         Ok(client.request(&[b"CONFIG", b"REWRITE"]).await?.as_error().map(str::to_owned))
     }
+}
+
+/// Sends the request for a role, and returns its refusal. A new primary closes its clients in the same step: a write in between
+/// would lose its reply, which may be a popped job.
+async fn request_role(
+    client: &mut RedisClient,
+    request: &[&[u8]],
+    role: NewRole<'_>,
+) -> Result<Option<String>, ClientError> {
+    let mut requests = Vec::new();
+    resp::encode::request(&mut requests, request);
+    if role == NewRole::Primary {
+        resp::encode::request(&mut requests, &KILL_CLIENTS);
+    }
+    client.send(&requests).await?;
+    let answer = client.read_reply().await?;
+    if role == NewRole::Primary {
+        client.read_reply().await?;
+    }
+    Ok(answer.as_error().map(str::to_owned))
 }
 
 /// Whether a server permits changes of its role; the inner error is its refusal. The request names no valid port, so it
