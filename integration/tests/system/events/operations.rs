@@ -225,7 +225,8 @@ impl Scene<'_> {
 
     /// A primary cannot fork at once while a replica waits for its snapshot.
     pub(super) fn save_changes(&mut self) {
-        if self.has_faults() {
+        // Keys that move would wait for this reader, which confirms nothing, if it is the only replica.
+        if self.has_faults() || (self.site.rows.has("replicas=0") && self.round.events.len() > 1) {
             return self.save_keys(None);
         }
         let mut replica = self.site.servers[self.primaries[self.owners[0]]].client();
