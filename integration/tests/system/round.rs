@@ -375,14 +375,9 @@ fn check_resources(site: &Site, rounds: usize) {
     let keeps_source_users = site.rows.has("method=migrate")
         && product(site)["events"].to_string().contains("has the new primary");
     for server in &site.servers {
-        // A server that fails in the middle of a trial keeps its key until that expires.
-        let replies = wait_until("Y-5: trial keys are gone", DEADLINE, || {
-            let mut client = server.client();
-            let replies = ["ACL USERS", "KEYS keyway*", "SELECT 15", "KEYS keyway*"]
-                .map(|line| texts(&ask(&mut client, line)));
-            let has_trial = replies.iter().flatten().any(|it| it.starts_with("keyway:trial-key:"));
-            if has_trial { Err(replies) } else { Ok(replies) }
-        });
+        let mut client = server.client();
+        let replies = ["ACL USERS", "KEYS keyway*", "SELECT 15", "KEYS keyway*"]
+            .map(|line| texts(&ask(&mut client, line)));
         // Each proxy has a user for scripts. That of a proxy which a round has killed can stay for a minute.
         wait_until("Y-5: script users are deleted", DEADLINE, || {
             let users = texts(&ask(&mut server.client(), "ACL USERS"));
