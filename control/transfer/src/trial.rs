@@ -63,18 +63,16 @@ pub(crate) async fn check_restore(
     let key = new_key();
     let database = select_database(source, target).await?.to_string();
     check_permissions(source, &key).await?;
-    create(source, &key).await?;
+    let dump = with_key(source, &key, ("DUMP", &[b"DUMP", &key])).await?;
     // `MIGRATE` does not need the permission for `DUMP`.
-    let dump = source.ask(&[b"DUMP", &key], ANSWER_TIMEOUT).await?;
-    source.ask(&[b"DEL", &key], ANSWER_TIMEOUT).await?;
     let Value::Bulk(dump) = dump else { return Ok(()) };
     // `MIGRATE` sends SELECT on a new connection, also for database 0.
-    for request in
-        [&[b"SELECT".as_slice(), database.as_bytes()][..], &[b"RESTORE", &key, EXPIRY_MS, &dump]]
-    {
-        target.expect(request).await.map_err(|error| explained(error, source, target))?;
-    }
-    target.ask(&[b"DEL", &key], ANSWER_TIMEOUT).await.map(drop)
+    let selected = target.expect(&[b"SELECT", database.as_bytes()]).await;
+    selected.map_err(|error| explained(error, source, target))?;
+    let restore: &[&[u8]] = &[b"RESTORE", &key, EXPIRY_MS, &dump];
+    let [restored] = ask_and_delete(target, "RESTORE", [restore], &key).await?;
+    let refusal = restored.as_error().map(|reply| target.refused(restore, reply));
+    refusal.map_or(Ok(()), |error| Err(explained(error, source, target)))
 }
 
 /// Moves a key from the source to the target.
@@ -105,13 +103,11 @@ async fn migrate(
     // A target that hangs would block the source.
     target.expect(&[b"PING"]).await?;
     let database = select_database(source, target).await?;
-    create(source, key).await?;
     let (replaces, copies) = (true, false);
     let to = target.addr();
     let head = Migrate { target: to, credentials, database, timeout, replaces, copies }.args();
     let request: Vec<&[u8]> = head.iter().map(Vec::as_slice).chain([key]).collect();
-    let answer = source.ask(&request, ANSWER_TIMEOUT).await?;
-    source.ask(&[b"DEL", key], ANSWER_TIMEOUT).await?;
+    let answer = with_key(source, key, ("MIGRATE", &request)).await?;
     let deleted = target.ask(&[b"DEL", key], ANSWER_TIMEOUT).await?;
     if let Some(reply) = answer.as_error() {
         return Err(explained(source.refused(&request, reply), source, target));
@@ -149,23 +145,42 @@ fn new_key() -> Vec<u8> {
     format!("{OWN_KEY_PREFIX}{:0DIGITS$x}", fastrand::u64(..)).into_bytes()
 }
 
-/// Writes a trial key.
-async fn create(source: &mut ServerConn, key: &[u8]) -> Result<(), ServerError> {
-    let error = match source.expect(&[b"SET", key, b"1", b"PX", EXPIRY_MS]).await {
-        Ok(_) => return Ok(()),
-        Err(error) => error,
-    };
-    if !matches!(&error, ServerError::Refused { reply, .. } if reply.starts_with("OOM")) {
-        return Err(lasting(error));
+/// Writes a trial key, sends a request for it, and deletes it. Returns the answer to the request.
+async fn with_key(
+    source: &mut ServerConn,
+    key: &[u8],
+    (command, request): (&'static str, &[&[u8]]),
+) -> Result<Value, ServerError> {
+    let set: &[&[u8]] = &[b"SET", key, b"1", b"PX", EXPIRY_MS];
+    let [written, answer] = ask_and_delete(source, command, [set, request], key).await?;
+    match written.as_error() {
+        None => return Ok(answer),
+        Some(reply) if reply.starts_with("OOM") => {}
+        Some(reply) => return Err(lasting(source.refused(set, reply))),
     }
-    let answer =
-        source.ask(&[b"EVAL", SET_WHEN_FULL, b"1", key, EXPIRY_MS], ANSWER_TIMEOUT).await?;
-    let Some(reply) = answer.as_error() else { return Ok(()) };
+    let script: &[&[u8]] = &[b"EVAL", SET_WHEN_FULL, b"1", key, EXPIRY_MS];
+    let [written, answer] = ask_and_delete(source, command, [script, request], key).await?;
+    let Some(reply) = written.as_error() else { return Ok(answer) };
     Err(ServerError::Unfit(format!(
         "{} is full, so it needs a script to write a trial key, but `EVAL` is answered by `{reply}`: permit EVAL, or \
          raise its `maxmemory` a little",
         source.addr()
     )))
+}
+
+/// Sends requests and the deletion of their key in one write. So the key does not stay if the server loses its role or this client.
+async fn ask_and_delete<const COUNT: usize>(
+    server: &mut ServerConn,
+    command: &'static str,
+    requests: [&[&[u8]]; COUNT],
+    key: &[u8],
+) -> Result<[Value; COUNT], ServerError> {
+    let mut questions = Questions::new(command);
+    requests.iter().for_each(|request| questions.push(request));
+    questions.push(&[b"DEL", key]);
+    let mut answers = server.ask_all(&questions).await?;
+    answers.pop();
+    answers.try_into().map_err(|_| server.odd(command))
 }
 
 /// Checks the commands that a transfer needs on the source. They change nothing, because the key does not exist.
