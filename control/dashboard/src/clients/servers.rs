@@ -289,12 +289,14 @@ impl Servers {
         })
     }
 
-    /// Whether a server lists this function library.
-    pub(crate) async fn has_library(&self, addr: &str, name: &str) -> bool {
+    /// Whether a server lists this function library. `None` if it does not say, although it may have functions.
+    pub(crate) async fn has_library(&self, addr: &str, name: &str) -> Option<bool> {
         let request: &[&[u8]] = &[b"FUNCTION", b"LIST", b"LIBRARYNAME", name.as_bytes()];
         let reply =
             within(ANSWER_TIMEOUT, self.talk(addr, async |client| client.request(request).await));
-        reply.await.is_ok_and(|reply| reply.as_array().is_some_and(|all| !all.is_empty()))
+        let reply = reply.await.ok()?;
+        let is_impossible = reply.as_error().is_some_and(role::is_unavailable);
+        reply.as_array().map(|all| !all.is_empty()).or(is_impossible.then_some(false))
     }
 
     /// Deletes a function library. True if the server is known not to have it, or permits no functions.

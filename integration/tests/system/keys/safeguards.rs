@@ -240,4 +240,7 @@ fn a_state_from_before_an_unfinished_import_is_only_restored_with_a_confirmation
     product.expect(&format!("{restore} --yes"), "the product was restored");
     assert_eq!(product.servers[0].client().text(&["FUNCTION", "LIST"]), "*0\r\n");
     assert_eq!(product.keys(), 100);
+
+    product.servers[0].kill();
+    product.refuse(&restore, "it is unknown whether its keys belong to an import");
 }

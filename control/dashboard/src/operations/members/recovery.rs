@@ -80,9 +80,9 @@ pub(super) async fn restore(
     // A proxy that serves clients knows better than the keys.
     let has_witness = all.iter().any(|table| table.is_online && table.has_slots());
     // It also knows whether an import runs.
-    let marked = if has_witness { Vec::new() } else { marked_primaries(control, &new).await };
+    let marks = if has_witness { Marks::default() } else { Marks::of(control, &new).await };
     let corrected = match by_keys || !has_witness {
-        true => check_keys(control, &mut new, by_keys, &marked, consent).await?,
+        true => check_keys(control, &mut new, by_keys, &marks, consent).await?,
         false => String::new(),
     };
     let slots = new.all_forms(&Proxy::default());
@@ -102,7 +102,7 @@ pub(super) async fn restore(
             control.read(|product| risk_of_rules(product.placement(), new.placement())),
         )?;
     }
-    unmark(control, &marked).await?;
+    unmark(control, &marks.marked).await?;
     let plan = |product: &Product| Ok(product.changes_to(&new));
     let text = format!("the product was restored; groups: {}{corrected}", new.groups().count());
     replace(control, &all, Some(backup.generation), &text, plan).await
@@ -113,13 +113,13 @@ async fn check_keys(
     control: &Control,
     product: &mut Product,
     by_keys: bool,
-    marked: &[String],
+    marks: &Marks,
     consent: Consent,
 ) -> Result<String> {
     let evidence = KeyEvidence::of(control, product).await;
     let (text, mut risks) = (evidence.text(), evidence.doubts);
     risks.extend(rival_primaries(control, product).await);
-    risks.extend(marked.first().map(|addr| format!("{addr} has the mark of an import that has not ended, so clients may find only a part of the keys. Let them use the sources until you have restored the product, emptied it, and repeated `import start`")));
+    risks.extend(marks.risk());
     if !by_keys && !text.is_empty() {
         risks.push(format!("{text}: clients would not find them. `restore --by-keys` gives each slot to the group with its keys, or leaves it offline"));
     }
@@ -138,12 +138,34 @@ async fn check_keys(
     Ok(format!("; {text}{silent}"))
 }
 
-/// The primaries whose keys belong to an import.
-async fn marked_primaries(control: &Control, product: &Product) -> Vec<String> {
-    let marked = async |(_, addr): (u16, &str)| {
-        control.servers.has_library(addr, IMPORT_MARK).await.then(|| addr.to_owned())
-    };
-    join_all(product.primaries().map(marked)).await.into_iter().flatten().collect()
+/// What the primaries say about an import that has not ended.
+#[derive(Default)]
+struct Marks {
+    /// Their keys belong to an import.
+    marked: Vec<String>,
+    unknown: Vec<String>,
+}
+
+impl Marks {
+    async fn of(control: &Control, product: &Product) -> Self {
+        let ask = async |(_, addr): (u16, &str)| {
+            (addr.to_owned(), control.servers.has_library(addr, IMPORT_MARK).await)
+        };
+        let mut marks = Self::default();
+        for (addr, is_marked) in join_all(product.primaries().map(ask)).await {
+            match is_marked {
+                Some(true) => marks.marked.push(addr),
+                Some(false) => {}
+                None => marks.unknown.push(addr),
+            }
+        }
+        marks
+    }
+
+    fn risk(&self) -> Option<String> {
+        let marked = self.marked.first().map(|addr| format!("{addr} has the mark of an import that has not ended, so clients may find only a part of the keys. Let them use the sources until you have restored the product, emptied it, and repeated `import start`"));
+        marked.or_else(|| self.unknown.first().map(|addr| format!("{addr} has not listed its function libraries, so it is unknown whether its keys belong to an import that has not ended")))
+    }
 }
 
 /// Removes the marks before clients can write (INVARIANT D-16). An import that this store knows removes them itself.
