@@ -54,9 +54,8 @@ pub(super) fn heir(
         return Ok(heir);
     }
     // INVARIANT I-2: a file with more keys than a member only lacks the latest deletions.
-    let is_in_sync = is_member == Some(true)
-        && matches!(cause, Cause::Dead | Cause::Lost)
-        && compared.current.contains(addr)
+    let is_in_sync = matches!(cause, Cause::Dead | Cause::Lost)
+        && compared.complete.contains(addr)
         && compared.lineage.restores_until.is_none();
     let is_complete = cause == Cause::Planned || is_in_sync;
     Ok(Heir { superseded: superseded(control, &compared, &heir, state, is_complete), ..heir })

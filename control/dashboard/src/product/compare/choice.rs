@@ -104,25 +104,30 @@ impl Comparing<'_> {
 
     /// See [`super::Comparison::complete`].
     pub(super) fn is_complete_member(&self, addr: &str) -> bool {
-        let member = self.scene.members.as_ref().and_then(|members| members.get(addr));
-        self.state(addr).is_some_and(|state| member == Some(&state.run_id))
-            && !self.lineage.has_refused(addr)
+        self.scene.members.is_some()
+            && self.state(addr).is_some_and(|state| self.check_in_sync(addr, state).is_ok())
             && self.currency(addr).is_ok()
+    }
+
+    /// With durable writes, why a process may lack acknowledged writes.
+    fn check_in_sync(&self, addr: &str, state: &ServerState) -> Result<(), &'static str> {
+        let Some(members) = &self.scene.members else { return Ok(()) };
+        // INVARIANT I-5.
+        if self.lineage.has_refused(addr) {
+            return Err("has refused commands, so it may lack acknowledged writes");
+        }
+        // INVARIANT I-2.
+        if members.get(addr) != Some(&state.run_id) {
+            return Err("is not in sync, so it may lack acknowledged writes");
+        }
+        Ok(())
     }
 
     /// The offset of a replica that can take over.
     fn rank(&self, server: &GroupServer, state: &ServerState) -> Result<u64, String> {
         let offset = self.currency(&server.addr)?;
-        // INVARIANT I-5.
+        self.check_in_sync(&server.addr, state)?;
         let has_refused = self.lineage.has_refused(&server.addr);
-        if has_refused && self.scene.members.is_some() {
-            return Err("has refused commands, so it may lack acknowledged writes".to_owned());
-        }
-        // INVARIANT I-2.
-        if self.scene.members.as_ref().is_some_and(|it| it.get(&server.addr) != Some(&state.run_id))
-        {
-            return Err("is not in sync, so it may lack acknowledged writes".to_owned());
-        }
         // Migrations have not waited for it.
         let is_heir = self.lineage.heir.as_ref().is_some_and(|heir| heir.addr == server.addr);
         let has_all = self.recent().is_some_and(|last| offset >= last.offset());
