@@ -48,12 +48,12 @@ const NOTICE_TIMEOUT: Duration = Duration::from_secs(30);
 const MIGRATE_TIMEOUT_MS: &str = "60000";
 
 /// What happens if a node begins to serve a slot in the middle of a pipeline (`docs/operating/redis-cluster.md`): the cluster was down for a
-/// moment, or the slot returns before the proxies have noticed that it was elsewhere.
+/// moment, the slot returns before the proxies have noticed that it was elsewhere, or a proxy knows its owner before the owner does.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Course {
     /// The proxies have `cluster_strict_order`.
     Strict,
-    /// It does not happen: the cluster stays up, and the operator waits for the proxies.
+    /// It does not happen: the cluster stays up, and the operator waits for the proxies and tells the target first.
     Waiting,
     /// A refused request may fail.
     Overtaking,
@@ -187,8 +187,11 @@ impl Run {
         // The epoch only increases if the target does not have the latest one.
         self.epoch += u64::from(world.random.percent(50));
         let mut nodes = self.network.servers.clone();
+        // Otherwise a proxy learns the new owner from another node, and the target begins to serve in the middle of a pipeline.
+        let mut first = (self.course == Course::Waiting).then_some(target.index);
         while !nodes.is_empty() {
-            let node = nodes.swap_remove(world.random.index(nodes.len()));
+            let drawn = world.random.index(nodes.len());
+            let node = nodes.swap_remove(first.take().unwrap_or(drawn));
             for slot in slots {
                 node.set_slot(*slot, SlotOrder::Node(target.index, self.epoch));
             }
