@@ -16,8 +16,9 @@ pub(crate) type Request = Vec<Vec<u8>>;
 
 /// Strings, numbers, bitmaps, lists, hashes, sets, sorted sets, places, streams with given and with generated ids,
 /// HyperLogLogs, arrays, and the suggestions of a module. `w` are streams for MINID: after XDEL, it can leave a node without entries, and Redis 8.8 then
-/// cannot load its own snapshot.
-pub(crate) const KINDS: &str = "snblhezgxypawu";
+/// cannot load its own snapshot. `v` are streams without groups, for XDELEX with DELREF: Redis 8.8 does not replicate one that only removes
+/// the pending entry of a deleted message, so each replica would differ.
+pub(crate) const KINDS: &str = "snblhezgxypawuv";
 
 /// Deadlines that are given as such are later, and those from a time to live earlier.
 pub(crate) const ABSOLUTE_MIN_MS: u64 = 5_000_000_000_000;
@@ -118,7 +119,9 @@ const OF_REDIS8: &str = "
     INCREX $n [BYINT %i/BYFLOAT %f] [UBOUND 9/SATURATE UBOUND 9] [EX %ex/PXAT %pat ENX/PERSIST]
     BITOP (DIFF/DIFF1/ANDOR/ONE) $b $b $b
     XADD $x (KEEPREF/DELREF/ACKED) MAXLEN 9 %id %m %v
-    (XDELEX $x/XACKDEL $x g) [KEEPREF/DELREF/ACKED] IDS 2 %old %old
+    (XDELEX $x/XACKDEL $x g) [KEEPREF/ACKED] IDS 2 %old %old
+    (XDELEX $v/XACKDEL $x g) DELREF IDS 2 %old %old
+    XADD $v %id %m %v
     XNACK $x g (SILENT/FAIL/FATAL) IDS 1 %old
     XCFGSET $x IDMP-MAXSIZE %i
     ARSET $a %i %v

@@ -20,7 +20,7 @@ fn reads(kind: char, generators: &[&str]) -> &'static [&'static str] {
         'h' => &["HGETALL $"],
         'e' => &["SMEMBERS $"],
         'z' | 'g' => &["ZRANGE $ 0 -1 WITHSCORES"],
-        'w' | 'x' | 'y' => &["XRANGE $ - +", "XPENDING $ g - + 1000", "XINFO GROUPS $"],
+        'v' | 'w' | 'x' | 'y' => &["XRANGE $ - +", "XPENDING $ g - + 1000", "XINFO GROUPS $"],
         'p' => &["PFCOUNT $"],
         'a' if has("ARSET") => &["ARGETRANGE $ 0 99"],
         'u' if has("(FT.") => &["FT.SUGLEN $", "FT.SUGGET $ m MAX 9 WITHSCORES"],
