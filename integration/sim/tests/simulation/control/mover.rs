@@ -166,12 +166,13 @@ impl Move {
     }
 }
 
-/// Waits until a server has executed all earlier requests.
+/// Waits until a server has executed all earlier requests, also those that the network has delayed.
 pub(crate) async fn settle(server: &Rc<Server>) {
     loop {
         if let Some(mut talk) = Talk::with(server).await
             && talk.ask(&["PING"]).await.is_some()
             && !server.is_moving()
+            && server.talks() == 1
         {
             return;
         }

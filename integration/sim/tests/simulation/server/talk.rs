@@ -13,17 +13,26 @@ use crate::wire::{Reply, request, take_reply};
 /// Timeout for replies.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(700);
 
+const PEER: &str = "the operator";
+
 /// See the module.
 pub(crate) struct Talk {
     io: DuplexStream,
     unread: Vec<u8>,
 }
 
+impl Server {
+    /// How many [`Talk`]s it still has. One that was dropped counts until its last request has been executed.
+    pub(crate) fn talks(&self) -> usize {
+        self.state.borrow().conns.values().filter(|conn| conn.peer == PEER).count()
+    }
+}
+
 impl Talk {
     /// `None` if the server is not reachable.
     pub(crate) async fn with(server: &Rc<Server>) -> Option<Self> {
         let (answer, answered) = oneshot::channel();
-        server.connect("the operator".to_owned(), answer);
+        server.connect(PEER.to_owned(), answer);
         answered.await.ok().map(|io| Self { io, unread: Vec::new() })
     }
 
