@@ -134,6 +134,7 @@ impl Server {
         }
         if !self.is_replica() {
             if sender == Sender::Dashboard {
+                self.note_repetition();
                 self.note_return();
             }
             return;
