@@ -304,3 +304,8 @@ fn each_step_meets_each_fault() {
 fn a_leader_dies_during_a_promotion() {
     Case::named("promotion/leader-dies/3").run();
 }
+
+#[test]
+fn a_primary_restarts_empty_while_the_state_is_restored() {
+    Case::named("restore/target-restarts-empty/0").run();
+}

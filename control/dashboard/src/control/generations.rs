@@ -237,7 +237,7 @@ impl Control {
     }
 
     /// Replaces the product by one that supersedes the slots of these generations. The term ends after the order,
-    /// so that the next leader observes the new groups from the beginning.
+    /// so that the next leader observes the new groups from the beginning. A current store keeps the histories of the primaries that stay.
     pub(crate) async fn replace(
         &self,
         accepted: &[Generation],
@@ -286,7 +286,12 @@ impl Control {
             Document::Import,
             Document::ConfirmedRules,
         ];
-        self.read(|product| obsolete.extend(product.groups().map(|it| Document::History(it.id))));
+        // Without its history, the next leader would accept a primary that has just restarted empty.
+        self.read(|product| {
+            let is_outdated = |id: &u16| !is_current || next.primary(*id) != product.primary(*id);
+            let groups = product.groups().map(|it| it.id);
+            obsolete.extend(groups.filter(is_outdated).map(Document::History));
+        });
         let mut generations = self.store.generations();
         generations.count(self.epoch(), accepted);
         if !self.newer_proxies().iter().all(|table| generations.includes(table.generation)) {
