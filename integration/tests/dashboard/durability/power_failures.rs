@@ -120,7 +120,10 @@ fn files_without_an_order_get_no_remedy_that_may_lose_writes() {
     let replica = &mut scene.servers[1];
     (0..2).for_each(|_| shorten_file(replica));
     replica.restart_with(|_| server());
-    replica.client().command(&["BGREWRITEAOF"]);
+    wait_until("it has loaded its file, and begins the rewrite", DEADLINE, || {
+        let reply = replica.client().text(&["BGREWRITEAOF"]);
+        reply.contains("rewriting started").then_some(()).ok_or(reply)
+    });
     wait_until("the file is rewritten", DEADLINE, || {
         let info = replica.client().text(&["INFO", "persistence"]);
         info.contains("aof_rewrite_in_progress:0").then_some(()).ok_or(info)
