@@ -8,9 +8,6 @@ use crate::commands::{ABSOLUTE_MIN_MS, Family, KINDS, Request};
 /// Two servers begin a time to live at different moments.
 const DEADLINE_DIFFERENCE_MAX_MS: u64 = 200_000;
 
-/// Less than the distance of two drawn deadlines.
-const MIGRATE_DELAY_MAX_MS: u64 = 900;
-
 /// Each read with its reply.
 pub(crate) struct Contents(Vec<(String, Vec<String>)>);
 
@@ -57,18 +54,6 @@ impl Contents {
                 .map(|(line, reply)| (line.clone(), normalized(&line, &texts(&reply))))
                 .collect(),
         )
-    }
-
-    /// Removes the delay that a deadline keeps if a fault follows its `MIGRATE` at once (`docs/reference/slot-moves.md`).
-    pub(crate) fn remove_delays(&mut self, expected: &Self) {
-        let ms = |reply: &[String]| reply.first()?.parse::<u64>().ok();
-        for ((line, found), (_, expected)) in self.0.iter_mut().zip(&expected.0) {
-            let delay = ms(found).zip(ms(expected)).and_then(|(late, due)| late.checked_sub(due));
-            if line.starts_with("PEXPIRETIME") && delay.is_some_and(|ms| ms <= MIGRATE_DELAY_MAX_MS)
-            {
-                found.clone_from(expected);
-            }
-        }
     }
 
     pub(crate) fn difference(&self, expected: &Self) -> Option<String> {

@@ -35,7 +35,6 @@ pub(super) fn run(client: &mut Client<'_>, has_large_values: bool) {
         let requests = large_values(&families[0]);
         assert_eq!(client.send(&requests), Ok(exchange(&mut reference, &requests).unwrap()));
     }
-    let may_keep_delays = rows.has("method=migrate") && client.round.has_fault();
     let mut resting = Vec::new();
     while client.continues() {
         families.rotate_left(1);
@@ -62,18 +61,13 @@ pub(super) fn run(client: &mut Client<'_>, has_large_values: bool) {
     for (family, unknown) in
         resting.into_iter().chain(families.into_iter().map(|it| (it, Vec::new())))
     {
-        let mut found = Contents::read(&family, &generators, |requests| client.read(requests));
-        let mut difference = |reference: &mut RawClient| {
-            let expected =
-                Contents::read(&family, &generators, |it| exchange(reference, it).unwrap());
-            if may_keep_delays {
-                found.remove_delays(&expected);
-            }
-            found.difference(&expected)
-        };
-        if difference(&mut reference).is_some() {
-            exchange(&mut reference, &unknown).unwrap();
-            if let Some(text) = difference(&mut reference) {
+        let found = Contents::read(&family, &generators, |requests| client.read(requests));
+        let mut ask_reference = |requests: &[Request]| exchange(&mut reference, requests).unwrap();
+        if found.difference(&Contents::read(&family, &generators, &mut ask_reference)).is_some() {
+            ask_reference(&unknown);
+            if let Some(text) =
+                found.difference(&Contents::read(&family, &generators, ask_reference))
+            {
                 client.note_difference(&family.prefix, &text);
             }
         }
