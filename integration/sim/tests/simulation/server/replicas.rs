@@ -134,7 +134,6 @@ impl Server {
         }
         if !self.is_replica() {
             if sender == Sender::Dashboard {
-                self.note_repetition();
                 self.note_return();
             }
             return;

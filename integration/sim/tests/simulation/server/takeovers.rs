@@ -53,30 +53,11 @@ impl Server {
     /// Records that this replica replaces a primary, whose changes it has until an event. Later writes are lost.
     pub(super) fn note_takeover(&self, old: Option<usize>, since: u64) {
         let (network, at) = (self.network(), self.world.position());
-        let is_behind = old.is_some_and(|old| network.servers[old].changes() > self.changes());
+        let changes = |server: &Self| server.look(|store| store.changes());
+        let is_behind = old.is_some_and(|old| changes(&network.servers[old]) > changes(self));
         let (new, offset) = (self.index, self.offset());
         let takeover = Takeover { old, new, offset, is_behind, is_used: false, since, at };
         network.takeovers.borrow_mut().push(takeover);
-    }
-
-    /// A promotion that no proxy has seen is repeated, because the old primary has failed again. The takeover is only now.
-    pub(super) fn note_repetition(&self) {
-        let network = self.network();
-        let Some(old) = self.state.borrow().replication.replaces else { return };
-        let primary = &network.servers[old];
-        if primary.listens() && !primary.is_frozen.get() && !primary.is_isolated.get() {
-            return;
-        }
-        let mut takeovers = network.takeovers.borrow_mut();
-        let own = takeovers.iter_mut().rfind(|one| one.new == self.index);
-        if let Some(own) = own.filter(|own| own.old == Some(old) && !own.is_used) {
-            own.at = self.world.position();
-            own.is_behind |= primary.changes() > self.changes();
-        }
-    }
-
-    fn changes(&self) -> u64 {
-        self.look(|store| store.changes())
     }
 
     /// A replaced primary is promoted again before it has become a replica. It lacks all writes of its successor.
