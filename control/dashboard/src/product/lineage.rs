@@ -183,6 +183,8 @@ pub(crate) struct Heir {
     /// Where that has left an earlier one.
     pub(crate) branch: Option<Position>,
     pub(crate) keys: u64,
+    /// The last offset that the old primary had reported when it was chosen.
+    pub(crate) primary_offset: u64,
     /// Whether it has the group's data.
     pub(crate) has_history: bool,
     /// The servers whose data it replaces.

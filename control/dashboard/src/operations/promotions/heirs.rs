@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::control::Control;
-use crate::product::{Cause, Comparison, Heir, PrimaryState, Refusal, ServerState};
+use crate::product::{Cause, Comparison, Heir, Lineage, PrimaryState, Refusal, ServerState};
 
 /// If no dashboard has seen the primary lately, it is superseded by a replica that was connected so long ago.
 const UNSEEN_MAX: Duration = Duration::from_secs(80);
@@ -18,12 +18,14 @@ pub(super) fn heir(
     let compared = control.comparison(group);
     let compared = compared.ok_or_else(|| Refusal::new(format!("group {group} has no server")))?;
     let has_history = compared.extents.contains_key(addr);
+    let Lineage { primary, run_id, .. } = &compared.lineage;
     let heir = Heir {
         addr: addr.to_owned(),
         run_id: state.run_id.clone(),
         history: state.history.clone(),
         branch: state.branch.clone(),
         keys: state.keys,
+        primary_offset: control.servers.recents().of(primary, run_id).map_or(0, |it| it.offset()),
         has_history: cause == Cause::Planned || has_history,
         superseded: Vec::new(),
         earlier: Vec::new(),

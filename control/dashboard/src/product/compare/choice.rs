@@ -123,6 +123,17 @@ impl Comparing<'_> {
         Ok(())
     }
 
+    /// Whether a promotion that was given up has detached a server, and the primary has continued without it.
+    fn is_left_behind(&self, addr: &str, state: &ServerState, offset: u64) -> bool {
+        let accepted = match self.lineage.heir.as_ref().filter(|heir| heir.addr == addr) {
+            // The return of the primary may not have been stored.
+            Some(heir) => heir.primary_offset.max(offset),
+            None if self.lineage.server(addr).standing == Standing::Superseded => offset,
+            None => return false,
+        };
+        state.link.is_none() && self.recent().is_some_and(|last| last.offset() > accepted)
+    }
+
     /// The offset of a replica that can take over.
     fn rank(&self, server: &GroupServer, state: &ServerState) -> Result<u64, String> {
         let offset = self.currency(&server.addr)?;
@@ -134,6 +145,9 @@ impl Comparing<'_> {
         let has_enough = has_all || has_refused || self.scene.members.is_some();
         if !(is_synced(server) || is_heir || (has_enough && !self.scene.is_migrating)) {
             return Err("has not finished its synchronization".to_owned());
+        }
+        if self.scene.members.is_none() && self.is_left_behind(&server.addr, state, offset) {
+            return Err("lacks the writes since its last promotion was given up".to_owned());
         }
         if self.state(self.addr).is_some_and(|primary| primary.is_loading)
             && !self.has_last_writes(&server.addr)

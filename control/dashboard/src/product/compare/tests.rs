@@ -329,6 +329,22 @@ fn a_replica_is_as_old_as_its_offset() {
 }
 
 #[test]
+fn a_promotion_that_was_given_up_is_not_repeated_after_later_writes_of_the_primary() {
+    for is_return_stored in [false, true] {
+        let mut world = World::new();
+        world.set(P, primary("p1", "a", 600, "")).die().states.remove(S);
+        world.promote(500, &[P]).group.servers.swap(0, 1);
+        world.lineage.heir.as_mut().unwrap().primary_offset = 600;
+        assert_eq!(world.die().chosen().as_deref(), Ok(R));
+        world.wait(5).set(P, primary("p1", "a", 900, ""));
+        if is_return_stored {
+            world.look();
+        }
+        assert!(world.die().chosen().unwrap_err().contains("r:1 lacks the writes since"));
+    }
+}
+
+#[test]
 fn a_primary_that_sends_data_is_not_replaced() {
     let mut world = World::new();
     assert!(
