@@ -97,6 +97,14 @@ impl Deadlines {
         resp::encode::request(&mut request, &args);
         Some(request)
     }
+
+    /// Whether the error of a correction is about a state that passes. A source that still has the keys then keeps them, so
+    /// that their next `MIGRATE` is corrected.
+    #[must_use]
+    pub fn is_postponed(error: &[u8]) -> bool {
+        let codes = ["READONLY ", "MASTERDOWN ", "LOADING ", "BUSY ", "MISCONF ", "NOREPLICAS "];
+        codes.iter().any(|code| error.starts_with(code.as_bytes()))
+    }
 }
 
 /// A server that evicts keys is full when only this part of its limit is free. Clients write meanwhile.

@@ -1,7 +1,7 @@
 //! Restores the deadlines that `MIGRATE` has delayed, before requests use their keys.
 //!
 //! The questions for the deadlines precede `MIGRATE` on its connection, so only keys that expire need another round trip.
-//! If that fails, they keep their delay.
+//! If that fails, copied keys stay on their source for another attempt, and moved ones keep their delay.
 //!
 //! Bounds: one question per key of a move, and one correction per move.
 

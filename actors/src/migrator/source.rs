@@ -5,7 +5,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 use bytes::Bytes;
 use config::MigrationMethod;
-use net::migrate::{Migrate, source_user};
+use net::migrate::{Deadlines, Migrate, source_user};
 use routing::{BackendAddr, Direction};
 use slog::{info, warn};
 use smallvec::smallvec;
@@ -264,7 +264,8 @@ impl MigratorActor {
                 deadlines.restore(self, sent, reply);
             }
             Some(SourceCommand::RestoreDeadlines(sent, moved)) => {
-                self.take_move_reply(sent, &moved);
+                let is_postponed = reply.strip_prefix(b"-").is_some_and(Deadlines::is_postponed);
+                self.end_correction(sent, &moved, is_postponed);
             }
             Some(SourceCommand::Delete { lane, key }) => self.take_delete_reply(lane, key, reply),
             Some(SourceCommand::DeleteCopied(release)) => match reply.first() {
@@ -309,10 +310,20 @@ impl MigratorActor {
             Some(SourceCommand::DeleteCopied(release)) => self.abandon(&release),
             Some(SourceCommand::Exec(id)) => self.fail_exec(id, failure, None),
             Some(SourceCommand::RestoreDeadlines(sent, moved)) => {
-                self.take_move_reply(sent, &moved);
+                self.end_correction(sent, &moved, true);
             }
             Some(SourceCommand::Deadline(..)) | None => {}
         }
+    }
+
+    /// Handles the reply to a move after the correction of its deadlines. Without that, copied keys are not released.
+    fn end_correction(&mut self, sent: SentMove, moved: &[u8], is_postponed: bool) {
+        if !(is_postponed && sent.copies) {
+            return self.take_move_reply(sent, moved);
+        }
+        self.lanes.end_command(&sent.lane);
+        self.fail_keys(&sent.keys, None);
+        self.lanes.mark_changed(sent.lane);
     }
 
     /// Forgets the capabilities of a source, since another server may get its address. Requests that

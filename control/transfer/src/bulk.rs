@@ -305,7 +305,11 @@ impl Bulk<'_> {
         if let Some(request) = deadlines.correction(self.blocked_for).filter(|_| has_arrivals) {
             let mut questions = Questions::new("EVAL");
             questions.push_encoded(&request);
-            self.target.ask_all(&questions).await?;
+            let replies = self.target.ask_all(&questions).await?;
+            let error = replies.first().and_then(Value::as_error);
+            if let Some(error) = error.filter(|error| Deadlines::is_postponed(error.as_bytes())) {
+                return Err(self.target.refused(&[b"EVAL"], error));
+            }
         }
         match &answer {
             Value::Simple(text) if text == "OK" => Ok(Migrated::Yes),

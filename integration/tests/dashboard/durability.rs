@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod deadlines;
 mod distant_replicas;
 mod held_replies;
 mod power_failures;
