@@ -24,6 +24,7 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -450,11 +451,18 @@ fn wait_joined(processes: &Processes, node: SocketAddr) -> Result<()> {
     bail!("the cluster is not ready")
 }
 
-/// Returns an unused address.
+/// Returns an unused address. Its process may bind it much later, so the ports take turns, below those of outgoing connections.
 pub(crate) fn free_addr() -> Result<SocketAddr> {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
-        .and_then(|listener| listener.local_addr())
-        .context("find a free port")
+    const FIRST_PORT: u16 = 12_000;
+    const PORTS: u32 = 6000;
+    static TURNS: AtomicU32 = AtomicU32::new(0);
+    let next = |_| {
+        // Two runs at the same time begin far from each other.
+        let turn = std::process::id() % PORTS * 997 + TURNS.fetch_add(1, Ordering::Relaxed);
+        let port = FIRST_PORT + u16::try_from(turn % PORTS).ok()?;
+        TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()?.local_addr().ok()
+    };
+    (0..PORTS).find_map(next).context("find a free port")
 }
 
 /// Waits until a server replies to PING. Fails if the server stops or the time is over.

@@ -35,3 +35,9 @@ fn target_names_are_valid_options() {
         assert_eq!(kind.to_possible_value().unwrap().get_name(), kind.to_string());
     }
 }
+
+#[test]
+fn an_address_is_not_given_again_before_its_process_has_bound_it() {
+    let addrs = std::collections::BTreeSet::from_iter((0..1000).map(|_| free_addr().unwrap()));
+    assert_eq!(addrs.len(), 1000);
+}
