@@ -44,6 +44,8 @@ pub(crate) fn rewrite<'a>(
             let (pairs, options) = rest.split_at_checked(count.checked_mul(2)?)?;
             set_each(pairs, options, context)
         }
+        // Redis itself replicates the forms with a condition as DEL.
+        "delex" if args.len() == 2 => with_command(b"DEL"),
         "renamenx" => with_command(b"RENAME"),
         "copy" => vec![[from(0), vec![b"REPLACE"]].concat()],
         "smove" => {
@@ -168,6 +170,7 @@ mod tests {
     fn conditions_and_private_forms_are_removed() {
         for (request, expected) in [
             ("UNLINK a b", "UNLINK a, UNLINK b"),
+            ("DELEX a", "DEL a"),
             ("MSETNX a 1 b 2", "SET a 1, SET b 2"),
             ("SET a 1 PXAT 5", "same"),
             ("SET a 1 IFEQ px KEEPTTL", "SET a 1 KEEPTTL"),
