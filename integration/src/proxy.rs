@@ -470,6 +470,7 @@ pub fn keep_state_in(command: &mut Command, dir: &Path) {
     // The proxy would report them as unknown settings.
     command
         .env_remove("KEYWAY_REDIS_SERVER")
+        .env_remove("KEYWAY_REDIS8_SERVER")
         .env_remove("KEYWAY_VALKEY_SERVER")
         .env_remove("KEYWAY_SEED");
 }
