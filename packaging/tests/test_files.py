@@ -49,7 +49,8 @@ class Files(Case):
 
     def install(self, *arguments):
         """Without optimization, which would only repeat the build of the release."""
-        variables = os.environ | {"CARGO_TARGET_DIR": str(DIST.parent / "install"), "CARGO_PROFILE_DEV_DEBUG": "0"}
+        # The files of a crate have a fixed time, so Cargo would take the results of an earlier build for current.
+        variables = os.environ | {"CARGO_TARGET_DIR": str(self.dir / "target"), "CARGO_PROFILE_DEV_DEBUG": "0"}
         command = ["cargo", "install", "--debug", "--root", self.dir, *arguments]
         run(*command, cwd=self.dir, env=variables, timeout=BUILD_SECONDS)
         self.check_program(self.dir / "bin/keyway")
