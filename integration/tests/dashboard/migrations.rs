@@ -117,9 +117,12 @@ fn a_proxy_with_another_password_than_the_dashboard_moves_large_keys() {
     });
     let mut direct = target.client();
     for (key, len) in &keys {
-        // The source would use its last connection, which has a login.
-        direct.command(&["CLIENT", "KILL", "USER", "app"]);
-        direct.command(&["CLIENT", "KILL", "USER", &format!("keyway-source-{}", source.addr())]);
+        // The source would use its last connection, which has a login. The proxy's connections stay.
+        let clients = direct.text(&["CLIENT", "LIST"]);
+        let of_source = clients.lines().filter(|line| line.contains(" cmd=restore "));
+        for id in of_source.filter_map(|line| line.strip_prefix("id=")?.split(' ').next()) {
+            direct.command(&["CLIENT", "KILL", "ID", id]);
+        }
         direct.command(&["ACL", "LOG", "RESET"]);
         assert_eq!(client.text(&["STRLEN", key]), format!(":{len}\r\n"));
         assert!(direct.text(&["ACL", "LOG"]).contains("keyway-source-"), "{key}");
