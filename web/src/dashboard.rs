@@ -155,6 +155,11 @@ fn refused(error: &DashboardError) -> Refusal {
     }
 }
 
+/// The response to an order whose result this dashboard has not seen.
+fn unanswered(cause: &str) -> Refusal {
+    Refusal::unfinished(format!("{cause}: look at the product for its result"))
+}
+
 /// Starts the server on a bound socket. Its handle stops it.
 ///
 /// # Errors

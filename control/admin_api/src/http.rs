@@ -50,6 +50,14 @@ pub enum HttpError {
     Response(String),
 }
 
+impl HttpError {
+    /// Whether the server may have received the request, and so may have executed it.
+    #[must_use]
+    pub fn may_have_arrived(&self) -> bool {
+        matches!(self, Self::Timeout(_) | Self::Response(_))
+    }
+}
+
 /// See the module. A client cannot be sent to another thread.
 #[derive(Clone)]
 pub struct HttpClient(Client);

@@ -1,11 +1,18 @@
 //! Several dashboards for one product: one leads, and another continues its work when it disappears.
 
+use std::process::Command;
+
+use integration::admin::dashboard_xauth;
+use integration::ports::free_port;
+use integration::proxy::program;
 use integration::workload::{ProxyEndpoint, Workload};
 use integration::zookeeper::{Lifetime, NodeAcl};
-use integration::{DEADLINE, KeywayDashboard, RedisServer, ZooKeeper, wait_until};
+use integration::{
+    AdminClient, DEADLINE, Gate, KeywayDashboard, RedisServer, ZooKeeper, wait_until,
+};
 use serde_json::{Value, json};
 
-use crate::scene::{is_idle, proxy_of, sizes, store_product};
+use crate::scene::{Scene, is_idle, proxy_of, sizes, store_product};
 
 const SESSION: &str = "2s";
 
@@ -97,6 +104,51 @@ fn a_new_leader_completes_added_servers() {
     dashboards[1 - first].wait_product("the groups have all slots", DEADLINE, |product| {
         sizes(product) == [512, 512]
     });
+}
+
+/// `Unfinished` of the refusal that a client gets.
+fn is_unfinished(client: &mut AdminClient) -> bool {
+    let response = client.finish(false).expect("the dashboard responds");
+    assert_eq!(response.status, 800, "{}", response.text());
+    response.json()["Unfinished"] == true
+}
+
+#[test]
+fn an_order_whose_response_from_the_leader_is_lost_is_not_called_refused() {
+    let (zookeeper, listen) = (ZooKeeper::start(), format!("127.0.0.1:{}", free_port()));
+    let mut gate = Gate::before(listen.parse().unwrap());
+    let mut command = Command::new(program());
+    command.env("KEYWAY_DASHBOARD_HOST_ADMIN", gate.addr().to_string());
+    let arguments = ["--zookeeper", &zookeeper.addr().to_string(), "--listen", &listen];
+    let first = KeywayDashboard::launch(command, &arguments);
+    first.wait_product("it leads", DEADLINE, |_| true);
+    let follower = dashboard(&zookeeper);
+    follower.wait_product("it follows", DEADLINE, |_| true);
+
+    let (mut client, order) = (follower.client(), br#"{"order": "create_group", "group": 7}"#);
+    gate.hold_replies("/api/keyway/orders");
+    client.begin("POST", "/api/keyway/orders", &[], order);
+    first.wait_product("the group exists", DEADLINE, |product| product["groups"][0]["id"] == 7);
+    gate.cut();
+    assert!(is_unfinished(&mut client));
+    client.begin("POST", "/api/keyway/orders", &[], order);
+    assert!(!is_unfinished(&mut client), "this one was not sent");
+}
+
+#[test]
+fn an_order_that_its_leader_leaves_half_done_is_not_called_refused() {
+    let mut scene = Scene::start(2, 2, 1);
+    let mut client = scene.dashboard.client();
+    scene.proxies[0].freeze();
+    let order = br#"{"order": "set_replica_reads", "is_enabled": true}"#;
+    client.begin("POST", "/api/keyway/orders", &[], order);
+    scene.dashboard.wait_product("the first group is changed", DEADLINE, |product| {
+        product["groups"][0]["servers"][0]["serves_reads"] == true
+    });
+    // This ends the term of the leader.
+    scene.dashboard.client().put(&format!("/api/topom/reload/{}", dashboard_xauth("codis-demo")));
+    scene.proxies[0].thaw();
+    assert!(is_unfinished(&mut client));
 }
 
 /// A codis-dashboard at the same address has the same token, and its lock remains when it crashes.

@@ -1,7 +1,6 @@
 //! The error of a request to a proxy or a dashboard. Commands may only repeat a change that was refused.
 
 use admin_api::client::ApiError;
-use admin_api::http::HttpError;
 use thiserror::Error;
 
 /// See the module. Each variant has the text for the operator.
@@ -28,7 +27,7 @@ impl RequestError {
     pub(crate) fn new(error: &ApiError, text: String, is_change: bool) -> Self {
         match error {
             ApiError::Refused(_) | ApiError::Status(400..500) => Self::Refused(text),
-            ApiError::Http(HttpError::Resolve(_) | HttpError::Connect(_)) => Self::Failed(text),
+            ApiError::Http(error) if !error.may_have_arrived() => Self::Failed(text),
             _ if is_change => Self::Unknown(text),
             _ => Self::Failed(text),
         }
@@ -46,6 +45,8 @@ impl RequestError {
 
 #[cfg(test)]
 mod tests {
+    use admin_api::http::HttpError;
+
     use super::*;
 
     #[test]

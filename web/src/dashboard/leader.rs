@@ -14,7 +14,7 @@ use dashboard::{DashboardRole, LastTerm, QueryOverview};
 use slog::debug;
 
 use super::access::SignedIn;
-use super::{ACTOR_TIMEOUT, DashboardAdmin, ORDER_TIMEOUT};
+use super::{ACTOR_TIMEOUT, DashboardAdmin, ORDER_TIMEOUT, unanswered};
 use crate::shared::reply;
 use crate::shared::reply::Refusal;
 use crate::shared::security::header;
@@ -60,10 +60,15 @@ pub(super) async fn pass_on(
             passed = passed.insert_header((name.as_str(), value));
         }
     }
-    let limit = if request.method() == Method::GET { READ_TIMEOUT } else { ORDER_TIMEOUT };
+    let is_change = request.method() != Method::GET;
+    let limit = if is_change { ORDER_TIMEOUT } else { READ_TIMEOUT };
     let response = send(passed, body, limit).await;
     let response = response.map_err(|error| {
-        Refusal::new(format!("the leading dashboard at {}: {error}", leader.admin_addr))
+        let cause = format!("the leading dashboard at {}: {error}", leader.admin_addr);
+        match is_change && error.may_have_arrived() {
+            true => unanswered(&cause),
+            false => Refusal::new(cause),
+        }
     })?;
     let status = StatusCode::from_u16(response.status).unwrap_or(StatusCode::BAD_GATEWAY);
     let content_type = "application/json; charset=utf-8";

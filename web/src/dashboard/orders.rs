@@ -6,7 +6,7 @@ use dashboard::{Execute, Order, OrderResult};
 use serde_json::json;
 
 use super::leader::{pass_on, user};
-use super::{DashboardAdmin, ORDER_TIMEOUT, refused};
+use super::{DashboardAdmin, ORDER_TIMEOUT, refused, unanswered};
 use crate::shared::audit;
 use crate::shared::body::{invalid, read};
 use crate::shared::reply;
@@ -39,7 +39,7 @@ pub(super) async fn run(request: &HttpRequest, admin: &DashboardAdmin, order: Or
     let is_confirmed = request.query_string().split('&').any(|pair| pair == "confirm=true");
     let execute = Execute { order, user: user(request), is_confirmed };
     let answer = admin.dashboard.send(execute).timeout(ORDER_TIMEOUT).await;
-    let late = |_| Refusal::new("the request takes long: look at the product for its result");
+    let late = |_| unanswered("the request takes long");
     Ok(response(answer.map_err(late)?.map_err(|error| refused(&error))?))
 }
 

@@ -223,7 +223,13 @@ impl Handler<Execute> for DashboardActor {
                 .execute(execute.order, &execute.user, Consent::of(execute.is_confirmed))
                 .await;
             state.orders.set(state.orders.get() - 1);
-            done
+            match done {
+                // Its earlier steps stay.
+                Err(DashboardError::NoLeader) => Err(DashboardError::Unfinished(
+                    "this dashboard has stopped leading during the request".to_owned(),
+                )),
+                done => done,
+            }
         })
     }
 }
