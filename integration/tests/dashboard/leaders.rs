@@ -110,7 +110,7 @@ fn a_new_leader_completes_added_servers() {
 fn is_unfinished(client: &mut AdminClient) -> bool {
     let response = client.finish(false).expect("the dashboard responds");
     assert_eq!(response.status, 800, "{}", response.text());
-    response.json()["Unfinished"] == true
+    response.json().get("Unfinished") == Some(&json!(true))
 }
 
 #[test]
