@@ -54,7 +54,7 @@ impl HttpError {
     /// Whether the server may have received the request, and so may have executed it.
     #[must_use]
     pub fn may_have_arrived(&self) -> bool {
-        matches!(self, Self::Timeout(_) | Self::Response(_))
+        !matches!(self, Self::Resolve(_) | Self::Connect(_))
     }
 }
 
