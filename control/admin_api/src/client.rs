@@ -52,6 +52,9 @@ pub enum ApiError {
     /// The server refused the request and changed nothing.
     #[error("request refused: {0}")]
     Refused(String),
+    /// The request has failed after it had begun. It may have had its effect, or a part of it.
+    #[error("{0}")]
+    Unfinished(String),
     /// The server does not have this API.
     #[error("unexpected HTTP status {0}")]
     Status(u16),
@@ -68,6 +71,8 @@ pub enum ApiError {
 struct Refusal {
     #[serde(rename = "Cause")]
     cause: String,
+    #[serde(rename = "Unfinished", default)]
+    is_unfinished: bool,
 }
 
 /// The body of a successful response.
@@ -80,8 +85,10 @@ pub fn successful(response: Response) -> Result<Bytes, ApiError> {
         STATUS_REFUSED => {
             let refusal: Option<Refusal> = serde_json::from_slice(&response.body).ok();
             let body = || String::from_utf8_lossy(&response.body).into_owned();
+            let is_unfinished = refusal.as_ref().is_some_and(|refusal| refusal.is_unfinished);
             let cause = refusal.map_or_else(body, |refusal| refusal.cause);
-            Err(ApiError::Refused(one_line(&cause, CAUSE_CHARS_MAX)))
+            let cause = one_line(&cause, CAUSE_CHARS_MAX);
+            Err(if is_unfinished { ApiError::Unfinished(cause) } else { ApiError::Refused(cause) })
         }
         400 if response.body.starts_with(b"this port requires HTTPS") => Err(ApiError::Refused(
             "this port requires HTTPS: add --cacert or --tls, or set `admin_tls`".to_owned(),

@@ -4,8 +4,11 @@ use std::net::{SocketAddr, TcpListener};
 use std::process::{Command, Output, Stdio};
 
 use integration::admin::all_slots_on;
+use integration::groups::Group;
 use integration::ports::free_port;
-use integration::{DEADLINE, KeywayProxy, RedisServer};
+use integration::raw_client::encode;
+use integration::{DEADLINE, KeywayProxy, RedisServer, TwoGroups, wait_until};
+use routing::slot_of;
 use serde_json::{Value, json};
 
 /// Returns a command for a proxy, with an environment without settings.
@@ -146,6 +149,30 @@ fn address_and_password_are_read_from_the_configuration_file() {
         .env_remove("KEYWAY_ADMIN")
         .output();
     assert_eq!(printed(&output.unwrap()), format!("{}: OK\n", proxy.admin_addr()));
+}
+
+#[test]
+fn a_slot_update_that_outlasts_its_request_is_no_refusal() {
+    let options =
+        KeywayProxy::options().config("fill_timeout = \"10m\"\nbackend_recv_timeout = \"5m\"");
+    let mut groups = TwoGroups::with(options);
+    let key = Group::One.key("key");
+    let slot = slot_of(key.as_bytes()).number();
+    let (mut client, mut admin) = (groups.client(), groups.proxy.admin());
+    assert_eq!(client.text(&["SET", &key, "old"]), "+OK\r\n");
+    groups.one.freeze();
+    client.send(encode(&["GET", &key]));
+    wait_until("the request is in flight", DEADLINE, || match &admin.stats()["ops"]["total"] {
+        total if *total == 2 => Ok(()),
+        total => Err(total.clone()),
+    });
+    let slots = json!([{"id": slot, "backend_addr": groups.two.addr().to_string()}]);
+    let error = failure(&fill(&groups.proxy, &slots.to_string()), 1);
+    assert!(error.contains("may have had an effect") && !error.contains("refused"), "{error}");
+
+    groups.one.thaw();
+    assert_eq!(client.read_reply(), b"$3\r\nold\r\n");
+    assert_eq!(client.text(&["GET", &key]), "$-1\r\n");
 }
 
 #[test]

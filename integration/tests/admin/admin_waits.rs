@@ -67,7 +67,9 @@ fn a_slot_update_is_aborted_at_its_deadline() {
         total => Err(total.clone()),
     });
     let two = groups.two.addr().to_string();
-    let cause = admin.fill(&json!([{"id": slot, "backend_addr": two}])).cause();
+    let response = admin.fill(&json!([{"id": slot, "backend_addr": two}]));
+    assert_eq!(response.json().get("Unfinished"), None);
+    let cause = response.cause();
     assert!(cause.contains("still in flight after 300ms, nothing was changed"), "{cause}");
     let one = groups.one.addr().to_string();
     assert_eq!(admin.slots()[usize::from(slot)]["backend_addr"], one);

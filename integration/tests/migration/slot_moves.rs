@@ -344,7 +344,9 @@ fn slot_updates_survive_a_crash() {
     let in_the_way = proxy.state_dir().join("slots.new");
     std::fs::create_dir(&in_the_way).expect("make a folder");
     let change = json!([{"id": 8, "backend_addr": two.addr().to_string()}]);
-    let said = admin.fill(&change).cause();
+    let response = admin.fill(&change);
+    assert_eq!(response.json()["Unfinished"], true);
+    let said = response.cause();
     assert!(said.contains("were updated, but could not be saved in `state_dir`"), "{said}");
     assert_eq!(admin.slots()[8]["backend_addr"], two.addr().to_string());
     std::fs::remove_dir(&in_the_way).expect("remove it");

@@ -101,7 +101,7 @@ fn failure(addr: &str, error: &ApiError, is_change: bool) -> anyhow::Error {
         ApiError::Refused(cause) if cause.starts_with("invalid xauth") => {
             format!("{addr}: {error}; --config FILE reads both from the settings of the proxy")
         }
-        ApiError::Refused(_) => format!("{addr}: {error}"),
+        ApiError::Refused(_) | ApiError::Unfinished(_) => format!("{addr}: {error}"),
         ApiError::Http(_) => {
             let text = error.to_string().replace("`tls_ca_file`", "--cacert");
             let hint =

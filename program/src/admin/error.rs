@@ -27,6 +27,7 @@ impl RequestError {
     pub(crate) fn new(error: &ApiError, text: String, is_change: bool) -> Self {
         match error {
             ApiError::Refused(_) | ApiError::Status(400..500) => Self::Refused(text),
+            ApiError::Unfinished(_) => Self::Unknown(text),
             ApiError::Http(error) if !error.may_have_arrived() => Self::Failed(text),
             _ if is_change => Self::Unknown(text),
             _ => Self::Failed(text),
@@ -55,6 +56,7 @@ mod tests {
         for (error, is_change, expected) in [
             (ApiError::Refused(String::new()), true, (true, false)),
             (ApiError::Http(HttpError::Connect(String::new())), true, (false, false)),
+            (ApiError::Unfinished(String::new()), true, (false, true)),
             (ApiError::Status(504), true, (false, true)),
             (cut.clone(), true, (false, true)),
             (cut, false, (false, false)),

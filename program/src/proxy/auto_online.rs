@@ -178,8 +178,13 @@ impl<'a> Registrar<'a> {
                 {
                     return error;
                 }
-                let is_refused =
-                    matches!(cause, Some(OnlineError::Failed { error: ApiError::Refused(_), .. }));
+                let is_refused = matches!(
+                    cause,
+                    Some(OnlineError::Failed {
+                        error: ApiError::Refused(_) | ApiError::Unfinished(_),
+                        ..
+                    })
+                );
                 factor = if is_refused { DELAY_FACTOR_MAX.min(factor + 1) } else { 1 };
                 failures = failures.saturating_add(1);
                 self.log_failure(&error, is_new, failures);

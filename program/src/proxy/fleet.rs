@@ -131,7 +131,9 @@ fn control_error(error: ApiError) -> ControlError {
         ApiError::Refused(cause) => ControlError::Refused(cause),
         ApiError::Status(404) => ControlError::Refused(TOO_OLD.to_owned()),
         ApiError::Status(_) => ControlError::Refused(error.to_string()),
-        ApiError::Body | ApiError::Http(_) => ControlError::Failed(error.to_string()),
+        ApiError::Unfinished(_) | ApiError::Body | ApiError::Http(_) => {
+            ControlError::Failed(error.to_string())
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use actix::{Addr, MailboxError};
 use actors::queries::Workers;
-use actors::topology::TopologyActor;
+use actors::topology::{FillError, TopologyActor};
 use actors::worker::Shared;
 use config::LogLevel;
 use discovery::coordination::CoordinatorStatus;
@@ -21,6 +21,9 @@ use crate::shared::reply::Refusal;
 
 /// The timeout for an actor. Dashboards wait for one second.
 pub(crate) const ACTOR_TIMEOUT: Duration = Duration::from_millis(800);
+
+const NO_RESPONSE: &str =
+    "the proxy did not respond in time, it is starting, stopping or overloaded";
 
 /// Changes the log level.
 pub type SetLogLevel = Arc<dyn Fn(LogLevel) + Send + Sync>;
@@ -54,7 +57,20 @@ pub struct Admin {
     pub log: Logger,
 }
 
-/// The refusal when an actor does not respond in time.
+/// The refusal when an actor does not answer a question in time.
 pub(crate) fn no_response(_: MailboxError) -> Refusal {
-    Refusal::new("the proxy did not respond in time, it is starting, stopping or overloaded")
+    Refusal::new(NO_RESPONSE)
+}
+
+/// The same for a change, which the actor may have made or may still make.
+pub(crate) fn no_result(_: MailboxError) -> Refusal {
+    Refusal::unfinished(NO_RESPONSE)
+}
+
+/// The response to a failed change of the slots.
+pub(crate) fn not_filled(error: &FillError) -> Refusal {
+    match error {
+        FillError::NotSaved(_) => Refusal::unfinished(error.to_string()),
+        _ => Refusal::new(error.to_string()),
+    }
 }

@@ -1,5 +1,5 @@
 //! PUT routes. They require the xauth and are logged. A request is executed completely before its
-//! response, or refused without any effect.
+//! response, refused without any effect, or marked as unfinished.
 //!
 //! Codis' programs send requests without a body with a content length of 0 and no content type.
 //!
@@ -18,7 +18,7 @@ use routing::{BackendAddr, RoutingError};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::proxy::admin::{ACTOR_TIMEOUT, Admin, no_response};
+use crate::proxy::admin::{ACTOR_TIMEOUT, Admin, no_result, not_filled};
 use crate::proxy::coordinator::check_source_of_slots;
 use crate::proxy::meter::ResetStats;
 use crate::proxy::placement;
@@ -48,7 +48,7 @@ pub(crate) async fn start(request: HttpRequest, admin: AdminData) -> Response {
 /// `PUT stats/reset`: resets the statistics.
 pub(crate) async fn reset_stats(request: HttpRequest, admin: AdminData) -> Response {
     accept(&request, &admin, "stats/reset")?;
-    admin.meter.send(ResetStats).timeout(ACTOR_TIMEOUT).await.map_err(no_response)?;
+    admin.meter.send(ResetStats).timeout(ACTOR_TIMEOUT).await.map_err(no_result)?;
     Ok(reply::ok())
 }
 
@@ -141,9 +141,11 @@ pub(crate) async fn fill_slots(
     // It may need them before it can end.
     let (filled, _) = tokio::join!(filled, are_sets_shared());
     let filled = filled.map_err(|_| {
-        Refusal::new("timed out because of other slot updates; this one may still take effect")
+        Refusal::unfinished(
+            "timed out because of other slot updates; this one may still take effect",
+        )
     })?;
-    filled.map_err(refused)?;
+    filled.map_err(|error| not_filled(&error))?;
     in_sync.settle(&sets);
     after_fill(announcement, &admin).await
 }
@@ -167,14 +169,14 @@ pub(crate) async fn set_sentinels(
     let watch = WatchSentinels { servers: sentinels(&body)? };
     let servers = Vec::from_iter(watch.servers.iter().map(BackendAddr::as_str));
     audit::note_parsed(&request, &serde_json::json!({ "servers": servers }));
-    admin.sentinels.send(watch).timeout(ACTOR_TIMEOUT).await.map_err(no_response)?;
+    admin.sentinels.send(watch).timeout(ACTOR_TIMEOUT).await.map_err(no_result)?;
     Ok(reply::ok())
 }
 
 /// `PUT sentinels/{xauth}/rewatch`: reconnects to the sentinels.
 pub(crate) async fn rewatch_sentinels(request: HttpRequest, admin: AdminData) -> Response {
     accept_for_slots(&request, &admin, "sentinels/rewatch")?;
-    admin.sentinels.send(RewatchSentinels).timeout(ACTOR_TIMEOUT).await.map_err(no_response)?;
+    admin.sentinels.send(RewatchSentinels).timeout(ACTOR_TIMEOUT).await.map_err(no_result)?;
     Ok(reply::ok())
 }
 

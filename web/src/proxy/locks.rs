@@ -16,7 +16,7 @@ use mover::{EndLock, PROXIES_MAX, PrepareLock, RenewLock};
 use routing::slot_lock::LockOrder;
 use routing::{KeySpace, LockChange};
 
-use crate::proxy::admin::{ACTOR_TIMEOUT, Admin, no_response};
+use crate::proxy::admin::{ACTOR_TIMEOUT, Admin, no_result, not_filled};
 use crate::proxy::commands::{FILL_TIMEOUT, accept_for_slots};
 use crate::proxy::moves::mover;
 use crate::shared::body::read_json;
@@ -48,11 +48,12 @@ pub(crate) async fn change(request: HttpRequest, admin: AdminData, body: Payload
     // The lease of a new lock starts before the slots are locked. It ends the lock if the owner
     // disappears now.
     let prepared = mover.send(PrepareLock { order, lock }).timeout(ACTOR_TIMEOUT).await;
-    prepared.map_err(no_response)?.map_err(|error| Refusal::new(error.to_string()))?;
+    prepared.map_err(no_result)?.map_err(|error| Refusal::new(error.to_string()))?;
     let changed =
         admin.topology.send(ChangeLock { change, refuses_cycle: true }).timeout(FILL_TIMEOUT).await;
-    let changed = changed.map_err(|_| Refusal::new("timed out because of other slot updates"))?;
-    let state = changed.map_err(|error| Refusal::new(error.to_string()))?.lock;
+    let changed =
+        changed.map_err(|_| Refusal::unfinished("timed out because of other slot updates"))?;
+    let state = changed.map_err(|error| not_filled(&error))?.lock;
     if !state.holds_requests() {
         // If this fails, the lease expires.
         let _ = mover.send(EndLock(id)).timeout(ACTOR_TIMEOUT).await;
@@ -64,7 +65,7 @@ pub(crate) async fn change(request: HttpRequest, admin: AdminData, body: Payload
 pub(crate) async fn renew(request: HttpRequest, admin: AdminData) -> Response {
     check_xauth(&request, &admin)?;
     let id = request.match_info().get("id").unwrap_or_default().to_owned();
-    mover(&admin)?.send(RenewLock(id)).timeout(ACTOR_TIMEOUT).await.map_err(no_response)?;
+    mover(&admin)?.send(RenewLock(id)).timeout(ACTOR_TIMEOUT).await.map_err(no_result)?;
     Ok(reply::ok())
 }
 

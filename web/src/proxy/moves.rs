@@ -16,7 +16,7 @@ use routing::BackendAddr;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::proxy::admin::{ACTOR_TIMEOUT, Admin, no_response};
+use crate::proxy::admin::{ACTOR_TIMEOUT, Admin, no_response, no_result};
 use crate::proxy::commands::{FILL_TIMEOUT, accept, accept_for_slots};
 use crate::proxy::view;
 use crate::shared::body::read_json;
@@ -27,6 +27,9 @@ use crate::shared::security::{check_fleet_proof, check_xauth};
 /// The response if a move is not accepted in time.
 const TOO_SLOW: &str = "timed out because of slow servers or proxies; the move may still start";
 
+/// The response if a change of a move is not saved in time.
+const SLOW_DISK: &str = "timed out because of a slow disk, see the log";
+
 type AdminData = web::Data<Admin>;
 
 /// `POST slots/move`: starts a move. Responds with its id when the request is checked and saved.
@@ -36,7 +39,7 @@ pub(crate) async fn start(request: HttpRequest, admin: AdminData, body: Payload)
     let move_request: MoveRequest = read_json(&request, body).await?;
     check_fleet_proof(&request, &admin, &move_request.proxies)?;
     let started = mover(&admin)?.send(StartMove(move_request)).timeout(FILL_TIMEOUT).await;
-    let id = started.map_err(|_| Refusal::new(TOO_SLOW))?.map_err(refused)?;
+    let id = started.map_err(|_| Refusal::unfinished(TOO_SLOW))?.map_err(refused)?;
     Ok(reply::json_with(StatusCode::OK, &json!({ "id": id })))
 }
 
@@ -59,7 +62,7 @@ pub(crate) async fn adopt(request: HttpRequest, admin: AdminData, body: Payload)
         admin.topology.send(QuerySlots).timeout(ACTOR_TIMEOUT).await.map_err(no_response)?;
     let request = AdoptMoves { table, proxies: form.proxies };
     let adopted = mover(&admin)?.send(request).timeout(FILL_TIMEOUT).await;
-    let ids = adopted.map_err(|_| Refusal::new(TOO_SLOW))?.map_err(refused)?;
+    let ids = adopted.map_err(|_| Refusal::unfinished(TOO_SLOW))?.map_err(refused)?;
     Ok(reply::json(&json!({ "ids": ids })))
 }
 
@@ -71,9 +74,8 @@ pub(crate) async fn include(request: HttpRequest, admin: AdminData) -> Response 
     // This proxy will send its password to that address.
     check_fleet_proof(&request, &admin, std::slice::from_ref(&addr))?;
     let included = mover(&admin)?.send(IncludeProxy(addr)).timeout(FILL_TIMEOUT).await;
-    let included = included.map_err(no_response)?;
-    let table =
-        admin.topology.send(QuerySlots).timeout(ACTOR_TIMEOUT).await.map_err(no_response)?;
+    let included = included.map_err(no_result)?;
+    let table = admin.topology.send(QuerySlots).timeout(ACTOR_TIMEOUT).await.map_err(no_result)?;
     Ok(reply::json(&Included { sequence: table.sequence(), ..included }))
 }
 
@@ -88,9 +90,7 @@ pub(crate) async fn forget(request: HttpRequest, admin: AdminData) -> Response {
     accept_for_slots(&request, &admin, "slots/forget")?;
     let addr = admin_addr(&request)?;
     let forgotten = mover(&admin)?.send(ForgetProxy(addr)).timeout(FILL_TIMEOUT);
-    let forgotten = forgotten
-        .await
-        .map_err(|_| Refusal::new("timed out because of a slow disk, see the log"))?;
+    let forgotten = forgotten.await.map_err(|_| Refusal::unfinished(SLOW_DISK))?;
     forgotten.map(|()| reply::ok()).map_err(refused)
 }
 
@@ -119,8 +119,7 @@ pub(crate) async fn control(request: HttpRequest, admin: AdminData) -> Response 
         }
     };
     let controlled = mover(&admin)?.send(ControlMove { id, control }).timeout(FILL_TIMEOUT).await;
-    let controlled =
-        controlled.map_err(|_| Refusal::new("timed out because of a slow disk, see the log"))?;
+    let controlled = controlled.map_err(|_| Refusal::unfinished(SLOW_DISK))?;
     controlled.map(|()| reply::ok()).map_err(refused)
 }
 
@@ -135,6 +134,9 @@ pub(crate) fn check_own_slots(admin: &Admin) -> Result<(), Refusal> {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "the signature is that of `map_err`")]
-fn refused(error: MoverError) -> Refusal {
-    Refusal::new(error.to_string())
+pub(super) fn refused(error: MoverError) -> Refusal {
+    match error {
+        MoverError::Unsaved(_) => Refusal::unfinished(error.to_string()),
+        _ => Refusal::new(error.to_string()),
+    }
 }

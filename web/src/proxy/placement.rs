@@ -11,9 +11,9 @@ use routing::placement::{KeyLink, KeyUsage, Placement, RuleSet, UseKind};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::proxy::admin::Admin;
+use crate::proxy::admin::{Admin, not_filled};
 use crate::proxy::commands::{FILL_TIMEOUT, accept, accept_for_slots};
-use crate::proxy::moves::{check_own_slots, mover};
+use crate::proxy::moves::{check_own_slots, mover, refused};
 use crate::shared::body::read_json;
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
@@ -57,7 +57,7 @@ pub(crate) async fn set(request: HttpRequest, admin: AdminData, body: Payload) -
         .topology
         .send(SetRules { rules, is_from_dashboard: false, next_fill: None })
         .timeout(FILL_TIMEOUT);
-    set.await.map_err(|_| Refusal::new(TOO_SLOW))?.map_err(refused)?;
+    set.await.map_err(|_| Refusal::unfinished(TOO_SLOW))?.map_err(|error| not_filled(&error))?;
     Ok(reply::ok())
 }
 
@@ -66,7 +66,7 @@ pub(crate) async fn change(request: HttpRequest, admin: AdminData, body: Payload
     let form: PlacementRequest = accepted(&request, &admin, body, "placement/change").await?;
     check_fleet_proof(&request, &admin, &form.proxies)?;
     let changed = mover(&admin)?.send(ChangeRules(form)).timeout(FILL_TIMEOUT).await;
-    Ok(reply::json(&changed.map_err(|_| Refusal::new(TOO_SLOW))?.map_err(refused)?))
+    Ok(reply::json(&changed.map_err(|_| Refusal::unfinished(TOO_SLOW))?.map_err(refused)?))
 }
 
 /// `POST placement/plan`: what such a change would do.
@@ -135,10 +135,7 @@ pub(crate) async fn follow(
         is_from_dashboard: true,
         next_fill: next_fill.cloned(),
     });
-    set.timeout(FILL_TIMEOUT).await.map_err(|_| Refusal::new(TOO_SLOW))?.map_err(refused)?;
+    let set = set.timeout(FILL_TIMEOUT).await.map_err(|_| Refusal::unfinished(TOO_SLOW))?;
+    set.map_err(|error| not_filled(&error))?;
     Ok(true)
-}
-
-fn refused(error: impl std::fmt::Display) -> Refusal {
-    Refusal::new(error.to_string())
 }

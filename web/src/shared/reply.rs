@@ -16,7 +16,7 @@ const STATUS_REFUSED: u16 = 800;
 const JSON: &str = "application/json; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// The reason why a request was refused. It had no effect.
+/// The reason why a request was refused. It had no effect, unless it is unfinished.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
     cause: String,
@@ -39,7 +39,7 @@ impl Refusal {
     }
 
     /// A request that has failed, and may have had a part of its effect.
-    pub(crate) fn unfinished(cause: String) -> Self {
+    pub(crate) fn unfinished(cause: impl Into<String>) -> Self {
         Self { is_unfinished: true, ..Self::new(cause) }
     }
 

@@ -48,3 +48,10 @@ fn the_cause_of_a_refusal_is_reported() {
     check(&"x".repeat(2 * CAUSE_CHARS_MAX), &"x".repeat(CAUSE_CHARS_MAX));
     check("{\"Cause\": 7}", "{\"Cause\": 7}");
 }
+
+#[test]
+fn an_unfinished_request_is_no_refusal() {
+    let body = "{\"Cause\": \"timed out\", \"Unfinished\": true}".into();
+    let error = successful(Response { status: STATUS_REFUSED, body });
+    assert_eq!(error, Err(ApiError::Unfinished("timed out".to_owned())));
+}

@@ -289,7 +289,9 @@ impl Api {
 
 /// The cause of an error, without the stack trace that Codis 3 adds.
 fn refusal(response: &Response) -> String {
-    if let Err(ApiError::Refused(cause)) = successful(response.clone()) {
+    if let Err(ApiError::Refused(cause) | ApiError::Unfinished(cause)) =
+        successful(response.clone())
+    {
         return cause;
     }
     format!("status {}: {}", response.status, excerpt(&String::from_utf8_lossy(&response.body)))

@@ -179,8 +179,8 @@ impl<'a> Client<'a> {
             request = request.basic_auth(user, password);
         }
         let response = send(request, body, RESPONSE_TIMEOUT).await.map_err(Into::into);
-        let [is_unconfirmed, is_unfinished, is_busy] = ["Confirm", "Unfinished", "Busy"]
-            .map(|mark| response.as_ref().is_ok_and(|it| has_mark(it, mark)));
+        let [is_unconfirmed, is_busy] =
+            ["Confirm", "Busy"].map(|mark| response.as_ref().is_ok_and(|it| has_mark(it, mark)));
         let flag = self.confirmation.filter(|_| is_unconfirmed).map(|(flag, _)| flag);
         let is_throttled = response
             .as_ref()
@@ -188,12 +188,9 @@ impl<'a> Client<'a> {
         let has_hash = self.login.is_some_and(|login| login.contains(config::HASH_PREFIX));
         let body = response.and_then(successful).map_err(|error| {
             let text = match (&error, flag) {
-                (ApiError::Refused(cause), _) if is_unfinished => {
-                    return RequestError::Unknown(format!("{addr}: {cause}"));
-                }
                 (ApiError::Status(STATUS_UNAUTHORIZED), _) if is_throttled => { format!("{addr}: 401, {THROTTLED_TEXT}") }
-(ApiError::Status(STATUS_UNAUTHORIZED), _) if has_hash => { format!("{addr}: 401, a hash is no password: sign in with KEYWAY_LOGIN=USER:PASSWORD") }
-(ApiError::Status(STATUS_UNAUTHORIZED), _) => {
+                (ApiError::Status(STATUS_UNAUTHORIZED), _) if has_hash => { format!("{addr}: 401, a hash is no password: sign in with KEYWAY_LOGIN=USER:PASSWORD") }
+                (ApiError::Status(STATUS_UNAUTHORIZED), _) => {
                     format!("{addr}: 401, sign in with KEYWAY_LOGIN=USER:PASSWORD")
                 }
                 (ApiError::Http(HttpError::Connect(_)), _) => format!("{addr}: {error}; this command needs a dashboard, see --dashboard and docs/setups.md"),
@@ -205,8 +202,8 @@ impl<'a> Client<'a> {
             match is_unconfirmed {
                 true => RequestError::Unconfirmed(text),
                 // A dashboard of 0.3.0 sets no mark, and offline slots have none.
-false if is_busy || text.ends_with(dashboard::product::LATER) => RequestError::Busy(text),
-false => RequestError::new(&error, text, is_change),
+                false if is_busy || text.ends_with(dashboard::product::LATER) => RequestError::Busy(text),
+                false => RequestError::new(&error, text, is_change),
             }
         })?;
         Ok(String::from_utf8_lossy(&body).into_owned())
