@@ -21,6 +21,9 @@ use crate::commands::slots::{Accepted, confirming, warn};
 /// The status of requests without a valid user.
 const STATUS_UNAUTHORIZED: u16 = 401;
 
+const SIGN_IN: &str = "sign in with KEYWAY_LOGIN=USER:PASSWORD";
+const NO_DASHBOARD: &str = "this command needs a dashboard, see --dashboard and docs/setups.md";
+
 /// The timeout for name lookup and connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -188,12 +191,18 @@ impl<'a> Client<'a> {
         let has_hash = self.login.is_some_and(|login| login.contains(config::HASH_PREFIX));
         let body = response.and_then(successful).map_err(|error| {
             let text = match (&error, flag) {
-                (ApiError::Status(STATUS_UNAUTHORIZED), _) if is_throttled => { format!("{addr}: 401, {THROTTLED_TEXT}") }
-                (ApiError::Status(STATUS_UNAUTHORIZED), _) if has_hash => { format!("{addr}: 401, a hash is no password: sign in with KEYWAY_LOGIN=USER:PASSWORD") }
-                (ApiError::Status(STATUS_UNAUTHORIZED), _) => {
-                    format!("{addr}: 401, sign in with KEYWAY_LOGIN=USER:PASSWORD")
+                (ApiError::Status(STATUS_UNAUTHORIZED), _) if is_throttled => {
+                    format!("{addr}: 401, {THROTTLED_TEXT}")
                 }
-                (ApiError::Http(HttpError::Connect(_)), _) => format!("{addr}: {error}; this command needs a dashboard, see --dashboard and docs/setups.md"),
+                (ApiError::Status(STATUS_UNAUTHORIZED), _) if has_hash => {
+                    format!("{addr}: 401, a hash is no password: {SIGN_IN}")
+                }
+                (ApiError::Status(STATUS_UNAUTHORIZED), _) => {
+                    format!("{addr}: 401, {SIGN_IN}")
+                }
+                (ApiError::Http(HttpError::Connect(_)), _) => {
+                    format!("{addr}: {error}; {NO_DASHBOARD}")
+                }
                 (_, Some(flag)) => {
                     format!("{addr}: {error}. To accept this, repeat the command with {flag}")
                 }
@@ -202,7 +211,9 @@ impl<'a> Client<'a> {
             match is_unconfirmed {
                 true => RequestError::Unconfirmed(text),
                 // A dashboard of 0.3.0 sets no mark, and offline slots have none.
-                false if is_busy || text.ends_with(dashboard::product::LATER) => RequestError::Busy(text),
+                false if is_busy || text.ends_with(dashboard::product::LATER) => {
+                    RequestError::Busy(text)
+                }
                 false => RequestError::new(&error, text, is_change),
             }
         })?;
