@@ -1,13 +1,21 @@
 //! Values of 100 MB and more are forwarded unchanged and are never in memory twice.
 
+use std::io::{self, Read};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Condvar, Mutex};
+use std::thread;
+
 use integration::proxy::ProxyOptions;
 use integration::raw_client::encode;
 use integration::{DEADLINE, KeywayProxy, RawClient, RedisServer, wait_until};
 
 const MB: usize = 1024 * 1024;
 
-/// The number of attempts to read at full speed.
-const ATTEMPTS: usize = 6;
+/// The number of reads at full speed.
+const READS: usize = 6;
+
+/// The bytes by which a paced server can be ahead of the client.
+const LEAD: usize = 8 * MB;
 
 /// Returns bytes with a prime period, so that misplaced pieces are detected.
 fn value(len: usize) -> Vec<u8> {
@@ -36,18 +44,56 @@ fn check(len: usize) {
     let set = proxy.memory_bytes("VmHWM") - idle;
     assert!(set < len + len / 5, "SET of {len} bytes took {set} bytes of memory");
 
-    // The proxy only buffers data that the client has not read yet. If the client gets no CPU time,
-    // this is more, so it tries again.
-    let gets: Vec<usize> = (0..ATTEMPTS).map(|_| get_bytes(&server, &value)).collect();
-    let most = gets.iter().max().copied().unwrap_or_default();
-    assert!(most < len + len / 5, "GETs of {len} bytes took {gets:?} bytes of memory");
-    let least = gets.iter().min().copied().unwrap_or_default();
-    assert!(least < len / 2, "GETs of {len} bytes took {gets:?} bytes of memory");
+    for _ in 0..READS {
+        let get = get_bytes(server.addr(), &value, |_| {});
+        assert!(get < len + len / 5, "GET of {len} bytes took {get} bytes of memory");
+    }
+    // The proxy only buffers data that the client has not read yet.
+    let progress = Arc::new(Progress::default());
+    let get = get_bytes(paced(server.addr(), Arc::clone(&progress)), &value, |bytes| {
+        *progress.read.lock().expect("no thread has failed") += bytes;
+        progress.changed.notify_all();
+    });
+    assert!(get < len / 2, "a paced GET of {len} bytes took {get} bytes of memory");
+}
+
+/// How many bytes of the value the client has read.
+#[derive(Default)]
+struct Progress {
+    read: Mutex<usize>,
+    changed: Condvar,
+}
+
+/// Returns an address of the server whose replies are at most [`LEAD`] bytes ahead of the client.
+fn paced(server: SocketAddr, progress: Arc<Progress>) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("listen");
+    let addr = listener.local_addr().expect("an address");
+    thread::spawn(move || -> io::Result<()> {
+        loop {
+            let (proxy, server) = (listener.accept()?.0, TcpStream::connect(server)?);
+            let (mut from, mut to) = (proxy.try_clone()?, server.try_clone()?);
+            thread::spawn(move || io::copy(&mut from, &mut to));
+            let progress = Arc::clone(&progress);
+            thread::spawn(move || pass_replies(&server, &proxy, &progress));
+        }
+    });
+    addr
+}
+
+fn pass_replies(server: &TcpStream, mut proxy: &TcpStream, progress: &Progress) -> io::Result<()> {
+    let mut sent = 0;
+    while io::copy(&mut server.take(MB as u64), &mut proxy)? > 0 {
+        sent += MB;
+        let read = progress.read.lock().expect("no thread has failed");
+        drop(progress.changed.wait_timeout_while(read, DEADLINE, |read| sent >= *read + LEAD));
+    }
+    Ok(())
 }
 
 /// Reads the value through a new proxy, checks it, and returns the memory use of the proxy.
-fn get_bytes(server: &RedisServer, value: &[u8]) -> usize {
-    let (proxy, mut client) = start(server, KeywayProxy::options());
+fn get_bytes(server: SocketAddr, value: &[u8], note_read: impl Fn(usize)) -> usize {
+    let proxy = KeywayProxy::options().workers(1).argument(&server.to_string()).start();
+    let mut client = RawClient::connect(proxy.addr());
     assert_eq!(client.text(&["PING"]), "+PONG\r\n");
     let idle = proxy.memory_bytes("VmRSS");
     client.send("GET big\r\n");
@@ -58,6 +104,7 @@ fn get_bytes(server: &RedisServer, value: &[u8]) -> usize {
         let (expected, later) = rest.split_at(piece.len());
         assert!(piece == expected, "another value came back");
         rest = later;
+        note_read(piece.len());
     });
     client.read_pieces(2, |piece| assert_eq!(piece, b"\r\n"));
     proxy.memory_bytes("VmHWM") - idle
