@@ -7,7 +7,7 @@
 //!
 //! A coordinator ends a session after the session's timeout without contact, and deletes its nodes.
 //! It can report that only after the contact is restored, which is too late for users who rely on
-//! their nodes. So the session has its own clock: it sends a heartbeat every third of the timeout,
+//! their nodes. So the session has its own clock: it sends a heartbeat at least every third of the timeout,
 //! and ends after a timeout without an answer, even if the client library still tries to reconnect.
 //! The clock counts from the time when the last answered heartbeat was *sent*, and the coordinator
 //! from the time when it arrived, so our clock never ends the session later. Only heartbeats count:
@@ -266,6 +266,14 @@ impl Session {
     where
         F: Future<Output = Result<(), CoordinatorError>>,
     {
+        self.keep_every(self.timeouts.session / 3, heartbeat).await;
+    }
+
+    /// The same with this interval between heartbeats. A shorter one leaves more time to reconnect.
+    pub(crate) async fn keep_every<F>(&self, interval: Duration, heartbeat: impl Fn() -> F)
+    where
+        F: Future<Output = Result<(), CoordinatorError>>,
+    {
         let period = self.timeouts.session / 3;
         let mut events = self.events();
         while !events.state().is_over() {
@@ -278,7 +286,7 @@ impl Session {
                 Ok(Err(_)) | Err(_) => self.lose_contact(),
             }
             let pause = match events.state() {
-                SessionState::Connected => period,
+                SessionState::Connected => interval,
                 // Notice a restored connection soon.
                 SessionState::Disconnected => period / 4,
                 SessionState::Expired | SessionState::Refused | SessionState::Closed => return,

@@ -17,6 +17,7 @@ mod connecting;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::PoisonError;
+use std::time::Duration;
 
 use tokio::time::Instant;
 use zookeeper_client as zk;
@@ -90,7 +91,7 @@ impl ZooKeeperSession {
         {
             return Err(unreachable(format!("the root path `/{path}` does not exist: create it")));
         }
-        let upkeep = OwnedTask::spawn(Arc::clone(&connection).keep());
+        let upkeep = OwnedTask::spawn(Arc::clone(&connection).keep(session));
         Ok(Self { connection, _upkeep: upkeep })
     }
 }
@@ -113,8 +114,10 @@ impl Connection {
     }
 
     /// Keeps the session alive until it is over, then drops the client.
-    async fn keep(self: Arc<Self>) {
-        tokio::join!(self.session.keep(|| self.send_heartbeat()), self.forward_states());
+    async fn keep(self: Arc<Self>, timeout: Duration) {
+        let interval = connecting::heartbeat_interval(timeout);
+        let heartbeats = self.session.keep_every(interval, || self.send_heartbeat());
+        tokio::join!(heartbeats, self.forward_states());
         // The session is over by our clock, so the library must not reconnect.
         self.take();
     }

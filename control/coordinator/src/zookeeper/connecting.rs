@@ -1,4 +1,11 @@
 //! Opens a session of the library, with or without TLS.
+//!
+//! A session must survive a member that stops answering. The library shuffles the addresses when it
+//! loses a connection, so it can wait for that member twice. Both waits ([`silence_limit`]) and the
+//! age of the last heartbeat ([`heartbeat_interval`]) add up to four fifths of the session timeout
+//! at most, provided that no member is listed twice ([`repeated`]).
+
+use std::time::Duration;
 
 use net::tls::{Tls, TlsClient};
 use routing::BackendAddr;
@@ -11,6 +18,19 @@ use crate::Timeouts;
 /// The number of addresses that the library tries before its delay increases.
 const ADDRS_MIN: usize = 40;
 
+/// The upper limit for [`silence_limit`]. Servers reduce long session timeouts, to 40 seconds by default.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// The time without an answer after which the library tries the next address.
+fn silence_limit(session: Duration) -> Duration {
+    SILENCE_MAX.min(session / 3)
+}
+
+/// The time between two heartbeats of a session with this timeout.
+pub(super) fn heartbeat_interval(session: Duration) -> Duration {
+    session / 12
+}
+
 pub(super) async fn connect(
     addrs: &str,
     credentials: Option<&str>,
@@ -18,6 +38,7 @@ pub(super) async fn connect(
 ) -> Result<zk::Client, String> {
     let mut connector = zk::Client::connector()
         .with_session_timeout(timeouts.session)
+        .with_connection_timeout(silence_limit(timeouts.session))
         .with_fail_eagerly()
         // Use requests that every server supports; a newer `create` only returns more data.
         .with_server_version(3, 4, 0);
@@ -77,15 +98,15 @@ async fn refusal(tls: &TlsClient, servers: &[BackendAddr]) -> Option<String> {
     None
 }
 
-/// Repeats the addresses, so that the library reconnects soon.
+/// Repeats a single address, so that the library reconnects soon.
 ///
 /// The library doubles its delay after it has tried all addresses, without a limit, and could miss
 /// a coordinator that becomes reachable before the session is over. The delay between two addresses
 /// increases by at most 50 ms: with [`ADDRS_MIN`] addresses it stays near two seconds for longer
-/// than sessions last.
+/// than sessions last. Several addresses stay as they are, see the module.
 fn repeated(addrs: &str) -> String {
     let (hosts, root) = addrs.find('/').map_or((addrs, ""), |at| addrs.split_at(at));
-    let times = ADDRS_MIN.div_ceil(hosts.split(',').count());
+    let times = if hosts.contains(',') { 1 } else { ADDRS_MIN };
     vec![hosts; times].join(",") + root
 }
 
@@ -94,13 +115,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_repeated_before_the_root_path() {
-        let many = repeated("a:1,b:2/root/of/all");
-        assert!(
-            many.starts_with("a:1,b:2,a:1,b:2,") && many.ends_with(",b:2/root/of/all"),
-            "{many}"
-        );
-        assert_eq!(many.matches("a:1").count(), ADDRS_MIN / 2);
+    fn only_a_single_address_is_repeated_before_the_root_path() {
+        let many = repeated("a:1/root/of,all");
+        assert!(many.starts_with("a:1,a:1,") && many.ends_with(",a:1/root/of,all"), "{many}");
+        assert_eq!(many.matches("a:1").count(), ADDRS_MIN);
+        assert_eq!(repeated("a:1,b:2/root"), "a:1,b:2/root");
         assert_eq!(repeated("a:1").split(',').count(), ADDRS_MIN);
     }
 }

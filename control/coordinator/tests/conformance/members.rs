@@ -8,14 +8,20 @@ use integration::{Ensemble, Etcd};
 use super::server::until_ok;
 use super::{CALM, path, soon};
 
-/// Checks that a session and its watch survive a fault, and that a new session works without errors.
+/// The number of sessions at each fault. Clients choose their members at random, also when they reconnect.
+const SESSIONS: usize = 40;
+
+/// Checks that sessions and their watches survive a fault, and that a new session works without errors.
 async fn survives(kind: Kind, addrs: &str, name: &str, fault: impl FnOnce()) {
     let open = async || -> Arc<dyn Coordinator> {
         until_ok("a session begins", async || connect(kind, addrs, None, CALM).await).await
     };
-    let (old, node) = (open().await, path(&format!("/{name}")));
-    let (_, watch) = old.watch(&node).await.unwrap();
-    let fired = tokio::spawn(watch.changed());
+    let (mut sessions, node) = (Vec::new(), path(&format!("/{name}")));
+    for _ in 0..SESSIONS {
+        let old = open().await;
+        let (_, watch) = old.watch(&node).await.unwrap();
+        sessions.push((old, tokio::spawn(watch.changed())));
+    }
     fault();
     let new = open().await;
     new.create(&node, "", Lifetime::Persistent, Permissions::File).await.unwrap();
@@ -23,8 +29,10 @@ async fn survives(kind: Kind, addrs: &str, name: &str, fault: impl FnOnce()) {
         new.set(&node, [number], None).await.unwrap();
         assert_eq!(new.read(&node).await.unwrap().unwrap().data, [number]);
     }
-    soon("the watch fires", fired).await.unwrap().unwrap();
-    assert!(old.read(&node).await.unwrap().is_some());
+    for (old, fired) in sessions {
+        soon("the watch fires", fired).await.unwrap().unwrap();
+        assert!(old.read(&node).await.unwrap().is_some());
+    }
 }
 
 #[tokio::test]
