@@ -51,7 +51,7 @@ fn are_ports_unique(groups: &[Value], asked: &BackendAddr) -> bool {
     let nodes = groups.iter().filter_map(|group| field(group, "nodes")?.as_array()).flatten();
     let mut ips = BTreeMap::new();
     nodes.filter(|node| field(node, "health").and_then(Value::as_str) != Some("fail")).all(|node| {
-        let (port, ip) = (port_of(node, asked), field(node, "ip"));
+        let (port, ip) = (port_of(node, asked), field(node, "ip").and_then(Value::as_str));
         *ips.entry(port).or_insert(ip) == ip
     })
 }
@@ -62,13 +62,30 @@ fn port_of(node: &Value, asked: &BackendAddr) -> Option<i64> {
     port("tls-port").filter(|_| net::socket::uses_tls(asked)).or_else(|| port("port"))
 }
 
+/// An entry of CLUSTER SLOTS.
+struct SlotsEntry<'v> {
+    /// `None` if the slots are invalid.
+    range: Option<(SlotId, SlotId)>,
+    /// The primary, then its replicas: host, port and id.
+    nodes: Vec<&'v [Value]>,
+}
+
+impl<'v> SlotsEntry<'v> {
+    /// `None` if the entry or one of its nodes is no array.
+    fn read(entry: &'v Value) -> Option<Self> {
+        let [first, last, nodes @ ..] = entry.as_array()? else { return None };
+        let nodes = nodes.iter().map(Value::as_array).collect::<Option<_>>()?;
+        Some(Self { range: range_of(first, last), nodes })
+    }
+}
+
 /// The slots of each node by its id.
 fn owners(slots: &Value) -> Option<BTreeMap<&str, Ranges>> {
     let mut owners: BTreeMap<&str, Ranges> = BTreeMap::new();
-    for range in slots.as_array()? {
-        let [first, last, nodes @ ..] = range.as_array()? else { return None };
-        let id = nodes.first().and_then(|node| node.as_array()?.get(2)?.as_str());
-        if let (Some(id), Some(range)) = (id, range_of(first, last)) {
+    for entry in slots.as_array()? {
+        let SlotsEntry { range, nodes } = SlotsEntry::read(entry)?;
+        let id = nodes.first().and_then(|node| node.get(2)?.as_str());
+        if let (Some(id), Some(range)) = (id, range) {
             owners.entry(id).or_default().push(range);
         }
     }
@@ -124,10 +141,10 @@ fn range_of(first: &Value, last: &Value) -> Option<(SlotId, SlotId)> {
 #[must_use]
 pub fn from_slots(reply: &Value, asked: &BackendAddr) -> Option<Vec<Group>> {
     let mut groups: BTreeMap<BackendAddr, Group> = BTreeMap::new();
-    for range in reply.as_array()? {
-        let [first, last, nodes @ ..] = range.as_array()? else { return None };
-        let mut nodes = nodes.iter().filter_map(|node| {
-            let [host, port, rest @ ..] = node.as_array()? else { return None };
+    for entry in reply.as_array()? {
+        let SlotsEntry { range, nodes } = SlotsEntry::read(entry)?;
+        let mut nodes = nodes.into_iter().filter_map(|node| {
+            let [host, port, rest @ ..] = node else { return None };
             let id = rest.first().and_then(Value::as_str);
             Some((addr(host.as_str(), port.as_integer(), asked)?, id))
         });
@@ -136,7 +153,7 @@ pub fn from_slots(reply: &Value, asked: &BackendAddr) -> Option<Vec<Group>> {
         group.primary = Some(primary);
         group.id = id.map(str::to_owned);
         group.replicas = nodes.map(|(addr, _)| addr).collect();
-        group.ranges.extend(range_of(first, last));
+        group.ranges.extend(range);
     }
     Some(groups.into_values().collect())
 }

@@ -115,6 +115,14 @@ fn invalid_entries_are_skipped() {
     assert_eq!(from_groups(&reply("( slots )"), &reply(""), &asked()), None);
 }
 
+/// Otherwise the replica would be taken for the primary.
+#[test]
+fn a_node_that_is_no_array_makes_the_slots_unreadable() {
+    let slots = reply("( 0 5 primary ( replica 2 id2 ) )");
+    assert_eq!(from_slots(&slots, &asked()), None);
+    assert_eq!(from_groups(&reply(""), &slots, &asked()), None);
+}
+
 #[test]
 fn migrating_slots_are_read() {
     let nodes = "id 127.0.0.1:7000@17000,host myself,master - 0 0 1 connected 0-5460 [93->-abc] [77-<-def]\n\
