@@ -130,8 +130,8 @@ fn control_error(error: ApiError) -> ControlError {
     match error {
         ApiError::Refused(cause) => ControlError::Refused(cause),
         ApiError::Status(404) => ControlError::Refused(TOO_OLD.to_owned()),
-        ApiError::Status(_) => ControlError::Refused(error.to_string()),
-        ApiError::Unfinished(_) | ApiError::Body | ApiError::Http(_) => {
+        ApiError::Status(400..500) => ControlError::Refused(error.to_string()),
+        ApiError::Status(_) | ApiError::Unfinished(_) | ApiError::Body | ApiError::Http(_) => {
             ControlError::Failed(error.to_string())
         }
     }
@@ -243,6 +243,13 @@ impl ProxyControl for HttpProxy {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A gateway in front of a proxy can answer 504 after the proxy has made the change.
+    #[test]
+    fn only_a_client_error_counts_as_a_refusal() {
+        assert!(matches!(control_error(ApiError::Status(403)), ControlError::Refused(_)));
+        assert!(matches!(control_error(ApiError::Status(504)), ControlError::Failed(_)));
+    }
 
     #[test]
     fn an_unspecified_address_is_reached_on_the_loopback() {
