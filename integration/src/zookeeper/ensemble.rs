@@ -25,7 +25,16 @@ impl Ensemble {
     /// When they do not start.
     #[must_use]
     pub fn start() -> Self {
-        let mut members = launch_members();
+        Self::start_with("")
+    }
+
+    /// The same with additional lines in the configuration of each server.
+    ///
+    /// # Panics
+    /// As [`Self::start`].
+    #[must_use]
+    pub fn start_with(config: &str) -> Self {
+        let mut members = launch_members(config);
         members.iter_mut().for_each(ZooKeeper::wait_ready);
         Self { members }
     }
@@ -88,10 +97,10 @@ impl Ensemble {
     }
 }
 
-fn launch_members() -> Vec<ZooKeeper> {
+fn launch_members(config: &str) -> Vec<ZooKeeper> {
     let ports: [[u16; 3]; MEMBERS] = std::array::from_fn(|_| std::array::from_fn(|_| free_port()));
     // In ticks of 200 ms: 20 s to join, and a new election after 2 s without contact to the leader.
-    let mut members = "initLimit=100\nsyncLimit=10\n".to_owned();
+    let mut members = format!("initLimit=100\nsyncLimit=10\n{config}");
     for (id, [_, peer, election]) in (1..).zip(ports) {
         members += &format!("server.{id}=127.0.0.1:{peer}:{election}\n");
     }

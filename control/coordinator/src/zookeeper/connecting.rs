@@ -2,8 +2,8 @@
 //!
 //! A session must survive a member that stops answering. The library shuffles the addresses when it
 //! loses a connection, so it can wait for that member twice. Both waits ([`silence_limit`]) and the
-//! age of the last heartbeat ([`heartbeat_interval`]) add up to four fifths of the session timeout
-//! at most, provided that no member is listed twice ([`repeated`]).
+//! age of the last heartbeat ([`heartbeat_interval`]) add up to four fifths of the granted session
+//! timeout at most, provided that no member is listed twice ([`repeated`]).
 
 use std::time::Duration;
 
@@ -31,7 +31,23 @@ pub(super) fn heartbeat_interval(session: Duration) -> Duration {
     session / 12
 }
 
+/// Opens a second session if the server reduces the timeout too far for the silence limit of the
+/// first, because the library cannot change that limit.
 pub(super) async fn connect(
+    addrs: &str,
+    credentials: Option<&str>,
+    timeouts: Timeouts,
+) -> Result<zk::Client, String> {
+    let client = open(addrs, credentials, timeouts).await?;
+    let granted = client.session_timeout();
+    if silence_limit(granted) >= silence_limit(timeouts.session) {
+        return Ok(client);
+    }
+    drop(client);
+    open(addrs, credentials, Timeouts { session: granted, ..timeouts }).await
+}
+
+async fn open(
     addrs: &str,
     credentials: Option<&str>,
     timeouts: Timeouts,

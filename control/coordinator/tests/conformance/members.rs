@@ -1,29 +1,35 @@
 //! Three members of a coordinator, of which each is killed and suspended in turn.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use coordinator::{Coordinator, Kind, Lifetime, Permissions, connect};
+use coordinator::{Coordinator, Kind, Lifetime, Permissions, Timeouts, connect};
 use integration::{Ensemble, Etcd};
 
 use super::server::until_ok;
 use super::{CALM, path, soon};
 
-/// The number of sessions at each fault. Clients choose their members at random, also when they reconnect.
+/// The number of sessions with each timeout at each fault. Clients choose their members at random, also when they
+/// reconnect.
 const SESSIONS: usize = 40;
+
+/// A longer session than the ensemble grants. Two thirds of it are more than the granted one.
+const REDUCED: Timeouts = Timeouts { session: Duration::from_secs(17), ..CALM };
 
 /// Checks that sessions and their watches survive a fault, and that a new session works without errors.
 async fn survives(kind: Kind, addrs: &str, name: &str, fault: impl FnOnce()) {
-    let open = async || -> Arc<dyn Coordinator> {
-        until_ok("a session begins", async || connect(kind, addrs, None, CALM).await).await
+    let open = async |timeouts| -> Arc<dyn Coordinator> {
+        until_ok("a session begins", async || connect(kind, addrs, None, timeouts).await).await
     };
+    let requests: &[Timeouts] = if kind == Kind::ZooKeeper { &[CALM, REDUCED] } else { &[CALM] };
     let (mut sessions, node) = (Vec::new(), path(&format!("/{name}")));
-    for _ in 0..SESSIONS {
-        let old = open().await;
+    for timeouts in requests.repeat(SESSIONS) {
+        let old = open(timeouts).await;
         let (_, watch) = old.watch(&node).await.unwrap();
         sessions.push((old, tokio::spawn(watch.changed())));
     }
     fault();
-    let new = open().await;
+    let new = open(CALM).await;
     new.create(&node, "", Lifetime::Persistent, Permissions::File).await.unwrap();
     for number in 0..20_u8 {
         new.set(&node, [number], None).await.unwrap();
@@ -51,7 +57,8 @@ async fn etcd_works_without_any_one_member() {
 
 #[tokio::test]
 async fn zookeeper_works_without_any_one_member() {
-    let mut ensemble = Ensemble::start();
+    let limit = format!("maxSessionTimeout={}\n", CALM.session.as_millis());
+    let mut ensemble = Ensemble::start_with(&limit);
     let addrs = ensemble.addrs();
     for index in 0..3 {
         survives(Kind::ZooKeeper, &addrs, &format!("killed{index}"), || {
