@@ -28,12 +28,12 @@ pub(super) struct AskedDeadlines {
 }
 
 impl AskedDeadlines {
-    /// Asks a source that is known to have the command.
+    /// Asks the source, unless it is known to lack the command.
     pub(super) fn ask(migrator: &mut MigratorActor, lane: &LaneId, keys: &[Key]) -> Self {
         let deadlines = Self { replies: Rc::default(), asked: Instant::now() };
         let source = migrator.sources.get(&lane.migration.source);
-        let has_command = matches!(source, Some(Source::Known(known)) if known.has_deadlines);
-        for key in keys.iter().filter(|_| has_command && lane.method == MoveMethod::Migrate) {
+        let lacks_command = matches!(source, Some(Source::Known(known)) if known.lacks_deadlines);
+        for key in keys.iter().filter(|_| !lacks_command && lane.method == MoveMethod::Migrate) {
             let mut request = Vec::new();
             resp::encode::request(&mut request, &[Deadlines::COMMAND.as_bytes(), &key.1]);
             let command = SourceCommand::Deadline(deadlines.clone(), key.clone());

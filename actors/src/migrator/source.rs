@@ -91,8 +91,8 @@ impl Handler<TurnFreed> for MigratorActor {
 }
 
 impl MigratorActor {
-    /// The method for moving the keys of a migration; `None` if it depends on capabilities of the
-    /// source that are not known yet.
+    /// The method for moving the keys of a migration; `None` if it needs capabilities of the source
+    /// that are not known yet. `MIGRATE` needs them for the deadlines.
     pub(super) fn method(&self, migration: &Migration) -> Option<MoveMethod> {
         let capabilities = || match self.sources.get(&migration.source)? {
             Source::Known(capabilities) => Some(*capabilities),
@@ -102,11 +102,12 @@ impl MigratorActor {
         let needs_migrate = self.worker.servers.placement.borrow().has_rules()
             || self.worker.shared.in_sync.is_on();
         match self.worker.settings.config.migration_method {
-            MigrationMethod::Auto if needs_migrate => capabilities().and(Some(MoveMethod::Migrate)),
-            MigrationMethod::Auto => Some(capabilities()?.method(migration.is_semi_async)),
+            MigrationMethod::Auto if !needs_migrate => {
+                Some(capabilities()?.method(migration.is_semi_async))
+            }
             MigrationMethod::Sync if !needs_migrate => Some(MoveMethod::Sync),
             MigrationMethod::SemiAsync if !needs_migrate => Some(MoveMethod::SemiAsync),
-            _ => Some(MoveMethod::Migrate),
+            _ => capabilities().and(Some(MoveMethod::Migrate)),
         }
     }
 

@@ -41,13 +41,14 @@ pub(super) struct Capabilities {
     migrate: bool,
     sync: bool,
     semi_async: bool,
-    pub(super) has_deadlines: bool,
+    /// The source has said so. One that refuses to tell may still have the command.
+    pub(super) lacks_deadlines: bool,
 }
 
 impl Capabilities {
     /// Decodes the reply to [`CAPABILITIES`]. Only old Codis servers do not know this command.
     pub(super) fn decode(reply: &[u8]) -> Self {
-        let codis = Self { migrate: false, sync: true, semi_async: true, has_deadlines: false };
+        let codis = Self { migrate: false, sync: true, semi_async: true, lacks_deadlines: false };
         let Ok(Some((value, _))) = Value::decode(reply) else {
             return codis;
         };
@@ -58,7 +59,7 @@ impl Capabilities {
             migrate: !migrate.is_null(),
             sync: !sync.is_null(),
             semi_async: !semi_async.is_null(),
-            has_deadlines: rest.first().is_some_and(|command| !command.is_null()),
+            lacks_deadlines: rest.first().is_none_or(Value::is_null),
         }
     }
 

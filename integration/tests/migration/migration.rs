@@ -110,10 +110,17 @@ fn keys_of_every_type_migrate_completely() {
 
 #[test]
 fn a_key_keeps_its_deadline_although_its_transfer_takes_time() {
-    let scene = Scene::start();
-    scene.on_source(&["SETRANGE", "{m}large", "8000000", "x"]);
-    scene.on_source(&["PEXPIREAT", "{m}large", "4102444800000"]);
-    assert_eq!(scene.proxy.client().text(&["PEXPIRETIME", "{m}large"]), ":4102444800000\r\n");
+    for (method, permission) in
+        [("auto", "+command"), ("migrate", "+command"), ("migrate", "-command")]
+    {
+        let options = KeywayProxy::options().config(&format!("migration_method = '{method}'"));
+        let scene = Scene::with(options, [RedisServer::options(), RedisServer::options()]);
+        scene.on_source(&["ACL", "SETUSER", "default", permission]);
+        scene.on_source(&["SETRANGE", "{m}large", "8000000", "x"]);
+        scene.on_source(&["PEXPIREAT", "{m}large", "4102444800000"]);
+        let deadline = scene.proxy.client().text(&["PEXPIRETIME", "{m}large"]);
+        assert_eq!(deadline, ":4102444800000\r\n", "{method} {permission}");
+    }
 }
 
 #[test]

@@ -346,10 +346,11 @@ fn old_servers_without_command_info_use_codis_commands() {
 
 #[test]
 fn the_migration_method_can_be_configured() {
-    for (forced, command, answer) in [
-        ("sync", "SLOTSMGRTTAGONE", ":1\r\n".to_owned()),
-        ("semi-async", "SLOTSMGRT-EXEC-WRAPPER", absent()),
-        ("migrate", "MIGRATE", "+NOKEY\r\n".to_owned()),
+    for (forced, commands, answer) in [
+        ("sync", &["SLOTSMGRTTAGONE"][..], ":1\r\n".to_owned()),
+        ("semi-async", &["SLOTSMGRT-EXEC-WRAPPER"], absent()),
+        // The first command finds out whether the source can report deadlines.
+        ("migrate", &["COMMAND", "MIGRATE"], "+NOKEY\r\n".to_owned()),
     ] {
         for method in [SYNC, SEMI_ASYNC] {
             let answer = answer.clone();
@@ -362,7 +363,7 @@ fn the_migration_method_can_be_configured() {
                 .iter()
                 .filter_map(|(_, request)| Some(request.first()?.as_str()))
                 .collect();
-            assert_eq!(names, [command], "no other command is sent first");
+            assert_eq!(names, commands, "no other command is sent first");
         }
     }
 }
