@@ -140,7 +140,7 @@ impl Case {
     fn interrupt(&self, scene: &mut Scene<'_>) -> Child {
         let held = self.fault.map_or(usize::MAX, |(_, step)| step);
         let line = self.filled(scene.site, self.operation.command);
-        self.steps.hold(held);
+        self.steps.hold(self.operation.first_step, held);
         let mut command = scene.site.start_admin(&line).unwrap();
         let mut has_ended = || command.try_wait().unwrap().ok_or(());
         wait_until("the step begins, or the command ends", DEADLINE, || {

@@ -60,13 +60,16 @@ pub(crate) struct Steps {
 struct State {
     /// The number of the step to hold. `None`: no steps are counted.
     held: Option<usize>,
+    /// A part of the name of the step with which the count begins.
+    first: &'static str,
     seen: Vec<String>,
 }
 
 impl Steps {
-    /// Counts steps from now on, and holds the one with this number.
-    pub(crate) fn hold(&self, number: usize) {
-        self.state.lock().unwrap().held = Some(number);
+    /// Counts steps from the next one whose name contains `first`, and holds the one with this number.
+    pub(crate) fn hold(&self, first: &'static str, number: usize) {
+        let mut state = self.state.lock().unwrap();
+        (state.first, state.held) = (first, Some(number));
     }
 
     /// The steps so far, including one that is held.
@@ -85,6 +88,9 @@ impl Watch for Steps {
         let mut state = self.state.lock().unwrap();
         let Some(held) = state.held.filter(|held| state.seen.len() <= *held) else { return };
         let Some(step) = step_of(request) else { return };
+        if state.seen.is_empty() && !step.contains(state.first) {
+            return;
+        }
         let is_command = |step: &&String| step.starts_with(char::is_uppercase);
         let is_planned =
             state.seen.last().is_some_and(|last| last.contains("+plan")) && step != "plan";

@@ -13,6 +13,8 @@ pub(super) struct Operation {
     pub(super) before: &'static [&'static str],
     /// It is interrupted, and repeated if it fails.
     pub(super) command: &'static str,
+    /// A part of the name of its first step. Earlier steps are late effects of the commands before it.
+    pub(super) first_step: &'static str,
     /// Parts of the refusals that mean that the interrupted command has reached its goal.
     pub(super) done: &'static [&'static str],
     pub(super) after: &'static [&'static str],
@@ -48,6 +50,7 @@ const PLAIN: Operation = Operation {
     start: Start::Serving,
     before: &[],
     command: "",
+    first_step: "",
     done: &[],
     after: &[],
     result: ("status", "durability: on"),
@@ -84,6 +87,8 @@ const RESTORE: Operation = Operation {
     name: "restore",
     before: &["backup $dir/state.json", "group replica-reads on"],
     command: "restore $dir/state.json",
+    // A failover before this step makes the backup outdated, and the restore is rightly refused.
+    first_step: "group+",
     ..PLAIN
 };
 
