@@ -143,16 +143,16 @@ pub fn from_slots(reply: &Value, asked: &BackendAddr) -> Option<Vec<Group>> {
     let mut groups: BTreeMap<BackendAddr, Group> = BTreeMap::new();
     for entry in reply.as_array()? {
         let SlotsEntry { range, nodes } = SlotsEntry::read(entry)?;
-        let mut nodes = nodes.into_iter().filter_map(|node| {
+        let mut nodes = nodes.into_iter().map(|node| {
             let [host, port, rest @ ..] = node else { return None };
             let id = rest.first().and_then(Value::as_str);
             Some((addr(host.as_str(), port.as_integer(), asked)?, id))
         });
-        let Some((primary, id)) = nodes.next() else { continue };
+        let Some((primary, id)) = nodes.next().flatten() else { continue };
         let group = groups.entry(primary.clone()).or_default();
         group.primary = Some(primary);
         group.id = id.map(str::to_owned);
-        group.replicas = nodes.map(|(addr, _)| addr).collect();
+        group.replicas = nodes.flatten().map(|(addr, _)| addr).collect();
         group.ranges.extend(range);
     }
     Some(groups.into_values().collect())

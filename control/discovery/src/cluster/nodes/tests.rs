@@ -124,6 +124,13 @@ fn a_node_that_is_no_array_makes_the_slots_unreadable() {
 }
 
 #[test]
+fn a_replica_does_not_replace_a_primary_without_an_address() {
+    let slots =
+        reply("( 0 0 ( a 0 ) ( b 2 ) ) ( 1 1 ( a ) ( b 2 ) ) ( 2 2 ( c 3 ) ( d 0 ) ( e 5 ) )");
+    assert_eq!(shown(&from_slots(&slots, &asked()).unwrap()), ["0-1 ", "2-2 c:3 e:5", "3-16383 "]);
+}
+
+#[test]
 fn migrating_slots_are_read() {
     let nodes = "id 127.0.0.1:7000@17000,host myself,master - 0 0 1 connected 0-5460 [93->-abc] [77-<-def]\n\
                  id 127.0.0.1:7001@17001 slave id 0 0 1 connected\n[x->-y] [99999->-z] [";
