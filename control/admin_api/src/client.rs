@@ -66,6 +66,14 @@ pub enum ApiError {
     Http(#[from] HttpError),
 }
 
+impl ApiError {
+    /// Whether the server has answered, and has changed nothing.
+    #[must_use]
+    pub fn is_refusal(&self) -> bool {
+        matches!(self, Self::Refused(_) | Self::Status(400..500))
+    }
+}
+
 /// The body of a refusal.
 #[derive(Deserialize)]
 struct Refusal {

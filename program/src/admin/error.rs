@@ -26,7 +26,7 @@ pub(crate) enum RequestError {
 impl RequestError {
     pub(crate) fn new(error: &ApiError, text: String, is_change: bool) -> Self {
         match error {
-            ApiError::Refused(_) | ApiError::Status(400..500) => Self::Refused(text),
+            _ if error.is_refusal() => Self::Refused(text),
             ApiError::Unfinished(_) => Self::Unknown(text),
             ApiError::Http(error) if !error.may_have_arrived() => Self::Failed(text),
             _ if is_change => Self::Unknown(text),

@@ -130,10 +130,8 @@ fn control_error(error: ApiError) -> ControlError {
     match error {
         ApiError::Refused(cause) => ControlError::Refused(cause),
         ApiError::Status(404) => ControlError::Refused(TOO_OLD.to_owned()),
-        ApiError::Status(400..500) => ControlError::Refused(error.to_string()),
-        ApiError::Status(_) | ApiError::Unfinished(_) | ApiError::Body | ApiError::Http(_) => {
-            ControlError::Failed(error.to_string())
-        }
+        _ if error.is_refusal() => ControlError::Refused(error.to_string()),
+        _ => ControlError::Failed(error.to_string()),
     }
 }
 
