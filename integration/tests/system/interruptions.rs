@@ -99,6 +99,14 @@ impl Case {
         }
     }
 
+    /// For a case that is a test of its own, which would otherwise pass without its fault meeting its step.
+    fn run_to_its_step(&self) {
+        self.run();
+        let seen = self.steps.seen();
+        let is_reached = self.fault.is_some_and(|(_, step)| seen.len() > step);
+        assert!(is_reached, "the command has ended after the steps {seen:?}");
+    }
+
     /// A command with the current addresses.
     fn filled(&self, site: &Site, line: &str) -> String {
         let primary = |site: &Site| {
@@ -302,10 +310,10 @@ fn each_step_meets_each_fault() {
 
 #[test]
 fn a_leader_dies_during_a_promotion() {
-    Case::named("promotion/leader-dies/3").run();
+    Case::named("promotion/leader-dies/3").run_to_its_step();
 }
 
 #[test]
 fn a_primary_restarts_empty_while_the_state_is_restored() {
-    Case::named("restore/target-restarts-empty/0").run();
+    Case::named("restore/target-restarts-empty/0").run_to_its_step();
 }
