@@ -12,7 +12,8 @@
 //! The budgets apply to the build profile `fast`, which `./test --full` uses.
 //!
 //! Hot keys have their own budget, per counted key. The share of the keys that is counted depends on the requests per second, and
-//! so on the machine: in callgrind, it is up to all of them.
+//! so on the machine: in callgrind, it is up to all of them. Their report has a budget, too. It runs once per second, so on a slow
+//! machine it would add more to each request.
 
 #[cfg(test)]
 mod tests;
@@ -33,17 +34,20 @@ use crate::report::significant;
 use crate::targets::{Rig, TargetKind};
 use crate::workloads::{WORKLOADS, Workload};
 
-/// The maximum number of instructions by workload: per request without hot keys, and per counted key. They are 5 to 15 %
-/// more than measured. Raise a budget only with a reason in the commit message.
+/// The maximum number of instructions by workload: per request without hot keys, and per counted key. They were set 5 to 15 %
+/// above a measurement. Raise a budget only with a reason in the commit message.
 const BUDGETS: [(&str, u64, u64); 4] = [
-    ("get64-p1", 6_250, 355),
-    ("get64-p16", 1_370, 305),
-    ("set64-p128", 1_255, 305),
-    ("mget10-p16", 10_900, 755),
+    ("get64-p1", 6_150, 355),
+    ("get64-p16", 1_340, 305),
+    ("set64-p128", 1_230, 305),
+    ("mget10-p16", 10_700, 755),
 ];
 
+/// The same per report of hot keys, on average over these workloads.
+const REPORT_BUDGET: u64 = 1_600_000;
+
 /// The same per operation. They vary more, because the number of requests that the proxy handles together does.
-const OPERATION_BUDGETS: [(Operation, u64); 2] = [(TRANSACTIONS, 20_500), (QUEUE, 34_500)];
+const OPERATION_BUDGETS: [(Operation, u64); 2] = [(TRANSACTIONS, 20_250), (QUEUE, 33_850)];
 
 /// Ten placement rules. The keys of the workload only match the last one, and two others have to look at them.
 const RULES: &str =
@@ -56,6 +60,9 @@ const RULES_BUDGET: (&str, f64) = ("get64-p16", 1.15);
 const HOT_KEYS_MODULE: &str = "actors::session::hot_keys::";
 const KEY_FUNCTION: &str = "actors::session::hot_keys::count_key";
 
+/// The function that reports the hot keys of a second.
+const REPORT_FUNCTION: &str = "actors::supervisor::SupervisorActor::report_hot_keys";
+
 /// callgrind answers within this time.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -66,6 +73,9 @@ struct Counts {
     /// The part of them that counts hot keys.
     hot_keys: u64,
     counted_keys: u64,
+    /// The part of them that reports hot keys.
+    reporting: u64,
+    reports: u64,
 }
 
 /// Measures all workloads with a budget. Returns the report as Markdown, and whether all budgets are met.
@@ -79,10 +89,13 @@ pub(crate) fn measure(processes: &Processes, programs: &Programs) -> Result<(Str
                     |---|--:|--:|--:|--:|---|\n"
             .to_owned();
     let (mut are_met, mut without_rules) = (true, None);
+    let (mut reporting, mut reports) = (0, 0);
     for (name, budget, key_budget) in BUDGETS {
         let workload = WORKLOADS.iter().find(|workload| workload.name == name);
         let workload = workload.with_context(|| format!("there is no workload `{name}`"))?;
-        let (used, per_key) = count(&load, workload)?;
+        let (used, counts) = count(&load, workload)?;
+        let per_key = counts.hot_keys as f64 / counts.counted_keys as f64;
+        (reporting, reports) = (reporting + counts.reporting, reports + counts.reports);
         if name == RULES_BUDGET.0 {
             without_rules = Some((workload, used));
         }
@@ -95,10 +108,8 @@ pub(crate) fn measure(processes: &Processes, programs: &Programs) -> Result<(Str
     for (operation, budget) in OPERATION_BUDGETS {
         let mut run = operation.prepare(target, "")?;
         let (used, _) = count_in(&load, operation.count() as u64, &mut run)?;
-        are_met &= used <= budget as f64;
-        let result = if used <= budget as f64 { "ok" } else { "exceeded" };
-        let (Operation { title, pipeline, .. }, used) = (operation, significant(used));
-        writeln!(text, "| {title}, pipeline {pipeline} | {used} | {budget} | | | {result} |")?;
+        let title = format!("{}, pipeline {}", operation.title, operation.pipeline);
+        are_met &= add_row(&mut text, &title, used, budget as f64)?;
     }
     drop(rig);
     let rig = Rig::start_in_callgrind(processes, programs, RULES)?;
@@ -106,21 +117,24 @@ pub(crate) fn measure(processes: &Processes, programs: &Programs) -> Result<(Str
     let (workload, plain) = without_rules.context("the workload for rules has no budget")?;
     let (used, _) =
         count(&Load { processes, programs, rig: &rig, seconds: 1, client: "" }, workload)?;
-    let budget = plain * RULES_BUDGET.1;
-    are_met &= used <= budget;
-    let result = if used <= budget { "ok" } else { "exceeded" };
-    writeln!(
-        text,
-        "| {}, ten placement rules | {} | {} | | | {result} |",
-        workload.title,
-        significant(used),
-        significant(budget)
-    )?;
+    let title = format!("{}, ten placement rules", workload.title);
+    are_met &= add_row(&mut text, &title, used, plain * RULES_BUDGET.1)?;
+    ensure!(reports > 0, "found no call of `{REPORT_FUNCTION}`");
+    let used = reporting as f64 / reports as f64;
+    are_met &= add_row(&mut text, "one report of hot keys", used, REPORT_BUDGET as f64)?;
     Ok((text, are_met))
 }
 
-/// Returns the instructions per request without hot keys, and those per counted key.
-fn count(load: &Load<'_>, workload: &Workload) -> Result<(f64, f64)> {
+/// Adds a row that has a single budget. Returns whether it is met.
+fn add_row(text: &mut String, title: &str, used: f64, budget: f64) -> Result<bool> {
+    let is_met = used <= budget;
+    let result = if is_met { "ok" } else { "exceeded" };
+    writeln!(text, "| {title} | {} | {} | | | {result} |", significant(used), significant(budget))?;
+    Ok(is_met)
+}
+
+/// Returns the instructions per request without hot keys, and all counts of the run.
+fn count(load: &Load<'_>, workload: &Workload) -> Result<(f64, Counts)> {
     let target = load.rig.target(TargetKind::Keyway)?;
     let requests = workload.whole_requests(workload.warmup_requests);
     load.run(target, workload, workload.whole_requests(requests / 10))?;
@@ -132,7 +146,7 @@ fn count_in(
     load: &Load<'_>,
     requests: u64,
     run: impl FnOnce() -> Result<()>,
-) -> Result<(f64, f64)> {
+) -> Result<(f64, Counts)> {
     let pid = load.rig.served_by(load.rig.target(TargetKind::Keyway)?)?.pid().to_string();
     let control = |arguments: &[&str]| {
         let mut command = Command::new("callgrind_control");
@@ -145,9 +159,9 @@ fn count_in(
     run()?;
     control(&["--instr=off"])?;
     control(&["--dump"])?;
-    let Counts { total, hot_keys, counted_keys } = newest_counts(load.rig.dir())?;
-    let used = total.saturating_sub(hot_keys) as f64 / requests as f64;
-    Ok((used, hot_keys as f64 / counted_keys as f64))
+    let counts = newest_counts(load.rig.dir())?;
+    let used = counts.total.saturating_sub(counts.hot_keys + counts.reporting);
+    Ok((used as f64 / requests as f64, counts))
 }
 
 /// The counts of the last dump. callgrind numbers them.
@@ -185,7 +199,10 @@ fn counts_of(dump: &str) -> Option<Counts> {
                 if called == KEY_FUNCTION {
                     counts.counted_keys += number(calls, 0)?;
                 }
-                if is_entry(called) && !caller.starts_with(HOT_KEYS_MODULE) {
+                if called == REPORT_FUNCTION {
+                    counts.reports += number(calls, 0)?;
+                    counts.reporting += number(lines.next()?, 1).unwrap_or(0);
+                } else if is_entry(called) && !caller.starts_with(HOT_KEYS_MODULE) {
                     counts.hot_keys += number(lines.next()?, 1).unwrap_or(0);
                 }
             }

@@ -17,8 +17,15 @@ const CALLS: &str = "fn=execute\n1 500\n\
 
 #[test]
 fn nested_calls_for_hot_keys_count_once() {
-    let expected = Counts { total: 900, hot_keys: 340, counted_keys: 7 };
+    let expected = Counts { total: 900, hot_keys: 340, counted_keys: 7, ..Counts::default() };
     assert_eq!(counts_of(&format!("{CALLS}totals: 900\n")), Some(expected));
+}
+
+#[test]
+fn reports_of_hot_keys_count_apart() {
+    let dump = format!("fn=tick\ncfn={REPORT_FUNCTION}\ncalls=3 0\n1 80\ntotals: 100\n");
+    let expected = Counts { total: 100, reporting: 80, reports: 3, ..Counts::default() };
+    assert_eq!(counts_of(&dump), Some(expected));
 }
 
 #[test]
