@@ -37,17 +37,17 @@ use crate::workloads::{WORKLOADS, Workload};
 /// The maximum number of instructions by workload: per request without hot keys, and per counted key. They were set 5 to 15 %
 /// above a measurement. Raise a budget only with a reason in the commit message.
 const BUDGETS: [(&str, u64, u64); 4] = [
-    ("get64-p1", 6_150, 355),
-    ("get64-p16", 1_340, 305),
-    ("set64-p128", 1_230, 305),
-    ("mget10-p16", 10_700, 755),
+    ("get64-p1", 6_050, 355),
+    ("get64-p16", 1_310, 305),
+    ("set64-p128", 1_203, 305),
+    ("mget10-p16", 10_490, 755),
 ];
 
 /// The same per report of hot keys, on average over these workloads.
 const REPORT_BUDGET: u64 = 1_600_000;
 
 /// The same per operation. They vary more, because the number of requests that the proxy handles together does.
-const OPERATION_BUDGETS: [(Operation, u64); 2] = [(TRANSACTIONS, 20_250), (QUEUE, 33_850)];
+const OPERATION_BUDGETS: [(Operation, u64); 2] = [(TRANSACTIONS, 20_000), (QUEUE, 33_200)];
 
 /// Ten placement rules. The keys of the workload only match the last one, and two others have to look at them.
 const RULES: &str =
