@@ -182,12 +182,35 @@ impl ReplyWindow {
     /// Adds a request and returns its ticket.
     #[inline(always)]
     pub(crate) fn enter(&mut self, request_bytes: u32, is_muted: bool, tag: Tag) -> Ticket {
+        self.push(request_bytes, is_muted, 0, tag)
+    }
+
+    /// [`Self::enter`] and [`Self::record`] in one step, which need not find the entry again.
+    #[inline(always)]
+    pub(crate) fn enter_recorded(
+        &mut self,
+        (request_bytes, tag): (u32, Tag),
+        (data, frame): (&[u8], Range<usize>),
+        args: &Args<'_>,
+        command: &Command,
+    ) -> Ticket {
+        let recorded_bytes = self.recorder.record(data, frame, args, command);
+        self.push(request_bytes, false, recorded_bytes, tag)
+    }
+
+    #[inline(always)]
+    fn push(
+        &mut self,
+        request_bytes: u32,
+        is_muted: bool,
+        recorded_bytes: u16,
+        tag: Tag,
+    ) -> Ticket {
         let ticket = self.next_ticket();
         self.request_bytes += request_bytes as usize;
         self.maybe_large += usize::from(tag.may_be_large);
         let state = EntryState::Waiting;
-        let entry = Entry { request_bytes, is_muted, recorded_bytes: 0, tag, state };
-        self.entries.push_back(entry);
+        self.entries.push_back(Entry { request_bytes, is_muted, recorded_bytes, tag, state });
         ticket
     }
 

@@ -149,6 +149,7 @@ impl Sampler {
     }
 
     /// Chooses the next counted request.
+    #[inline]
     fn draw_distance(&mut self, mean: u32) {
         self.left = if mean == 1 { 1 } else { self.rng.u32(1..mean.saturating_mul(2)) };
     }

@@ -111,8 +111,8 @@ fn enter_series(
         if !filter.admit(worker, (command, &args), key, needed) {
             break;
         }
-        let ticket = session.window.enter(bytes, false, tag);
-        session.window.record(data, position..position + len, &args, command);
+        let frame = (data, position..position + len);
+        let ticket = session.window.enter_recorded((bytes, tag), frame, &args, command);
         if worker.stats.sampler.borrow_mut().is_due() {
             hot_keys::count_key(session, Some(command), (key, slot), (ticket, bytes, 1));
         }
