@@ -234,6 +234,9 @@ impl Actor for BackendConnActor {
 fn take_batches(conn: &mut BackendConnActor) {
     let mut batches = std::mem::take(&mut conn.taken);
     conn.batches.take(&mut batches);
+    if conn.io.is_some() && batches.first().is_some_and(|batch| batch.requests.len() > 1) {
+        conn.out.expect(batches.iter().map(ForwardBatch::copied_bytes).sum());
+    }
     if conn.hot_reads.is_empty() && conn.worker.stats.hot_set.borrow().is_empty() {
         batches.drain(..).for_each(|batch| offer(conn, batch));
     } else {

@@ -35,6 +35,9 @@ const SLICES_MAX: usize = 32;
 /// An empty tail with more capacity is returned to the allocator.
 const TAIL_CAPACITY_KEPT: usize = 64 * 1024;
 
+/// The most memory that is allocated before its bytes arrive.
+const EXPECTED_BYTES_MAX: usize = 1024 * 1024;
+
 /// The most spare buffers of a worker. Most sessions write their output in the same turn, but some wait for the replies of
 /// another server.
 const SPARE_TAILS_MAX: usize = 32;
@@ -223,6 +226,13 @@ impl OutBuffer {
         {
             tail.clear();
             self.tail = tail;
+        }
+    }
+
+    /// Allocates the memory for so many copied bytes at once if they would outgrow spare memory. Each growth copies the tail.
+    pub(crate) fn expect(&mut self, bytes: usize) {
+        if self.tail.capacity() == 0 && bytes > TAIL_CAPACITY_KEPT / 2 {
+            self.tail = Vec::with_capacity(bytes.min(EXPECTED_BYTES_MAX));
         }
     }
 

@@ -45,6 +45,12 @@ impl ForwardBatch {
     pub(crate) fn may_be_rerouted(&self) -> bool {
         !self.requests.iter().any(|request| request.is_for_backend)
     }
+
+    /// An estimate of the bytes that a connection copies, by the first request. Large requests are not copied.
+    pub(crate) fn copied_bytes(&self) -> usize {
+        let len = self.requests.first().map_or(0, |request| request.len as usize);
+        if len <= COPY_BYTES_MAX { len * self.requests.len() } else { 0 }
+    }
 }
 
 /// One request, or one part of a split request.

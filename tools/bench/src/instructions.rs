@@ -39,7 +39,7 @@ use crate::workloads::{WORKLOADS, Workload};
 const BUDGETS: [(&str, u64, u64); 4] = [
     ("get64-p1", 6_050, 355),
     ("get64-p16", 1_310, 305),
-    ("set64-p128", 1_203, 305),
+    ("set64-p128", 1_140, 305),
     ("mget10-p16", 10_490, 755),
 ];
 

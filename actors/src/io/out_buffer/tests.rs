@@ -176,3 +176,20 @@ impl AsyncWrite for FullSocket {
         Poll::Pending
     }
 }
+
+#[test]
+fn expected_bytes_need_one_allocation_of_a_limited_size() {
+    let capacity_for = |bytes| {
+        let mut out = OutBuffer::default();
+        out.expect(bytes);
+        out.tail.capacity()
+    };
+    assert_eq!(capacity_for(TAIL_CAPACITY_KEPT / 2), 0, "spare memory is enough");
+    assert_eq!(capacity_for(100_000), 100_000);
+    assert_eq!(capacity_for(usize::MAX), EXPECTED_BYTES_MAX);
+
+    let mut out = OutBuffer::default();
+    out.extend(b"unwritten");
+    out.expect(100_000);
+    assert_eq!(out.tail, b"unwritten");
+}
