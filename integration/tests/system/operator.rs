@@ -200,6 +200,7 @@ impl Site {
                 let at = self.server_at(replica["addr"].as_str().unwrap());
                 if self.servers[at].info("server", "redis_version").unwrap().starts_with("7.") {
                     self.note(&format!("server {at} is upgraded"));
+                    self.old_logs.extend(self.log_of(Victim::Server(at)));
                     self.servers[at].restart_with(RedisOptions::redis8);
                 }
             }

@@ -126,7 +126,7 @@ impl Site {
         started.into_iter().map(Victim::Server).collect()
     }
 
-    fn log_of(&self, process: Victim) -> Option<String> {
+    pub(crate) fn log_of(&self, process: Victim) -> Option<String> {
         let text = match process {
             Victim::Server(at) => {
                 fs::read_to_string(self.servers[at].dir().join("redis.log")).ok()?
