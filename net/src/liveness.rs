@@ -4,19 +4,23 @@
 //! requires a password is alive. If this process was suspended in the meantime, the result would only show that,
 //! so the server counts as alive.
 //!
+//! [`silent_servers`] asks once; an [`Observer`] answers repeated questions.
+//!
 //! Bounds: one connection per server, and one time limit for all of them.
+
+mod observer;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use config::Secret;
 use routing::BackendAddr;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+pub use self::observer::{LIVENESS_TIMEOUT, Observer, Unanswered};
+use crate::ClientError;
 use crate::client::within;
 use crate::connector::Connector;
-use crate::{ClientError, Credentials};
 
 /// The size limit for the reply to PING. An error is longer than `PONG`.
 const REPLY_BYTES_MAX: usize = 4096;
@@ -25,7 +29,7 @@ const REPLY_BYTES_MAX: usize = 4096;
 const DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// What listens on the addresses of a check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Ports {
     /// Servers, which may require TLS.
     Servers,
@@ -35,21 +39,26 @@ pub enum Ports {
 
 /// The servers that do not answer within `limit`, with the reason.
 pub async fn silent_servers(addrs: &[String], limit: Duration) -> BTreeMap<String, String> {
-    let silent = silent_ports(addrs, Ports::Servers, limit).await;
-    silent.into_iter().map(|(addr, error)| (addr, error.to_string())).collect()
+    let ask = |addr: String| async move {
+        let answer = within(limit, ping(&addr, Ports::Servers)).await;
+        answer.map_err(|error| error.to_string())
+    };
+    failures(addrs, limit, ask).await
 }
 
-/// The same for any kind of port.
-pub async fn silent_ports(
+/// Asks about all addresses at the same time.
+async fn failures<E: 'static, F: Future<Output = Result<(), E>> + 'static>(
     addrs: &[String],
-    ports: Ports,
     limit: Duration,
-) -> BTreeMap<String, ClientError> {
-    let mut checks = JoinSet::new();
+    ask: impl Fn(String) -> F,
+) -> BTreeMap<String, E> {
+    let (begun, mut checks) = (Instant::now(), JoinSet::new());
     for addr in addrs.iter().cloned() {
-        checks.spawn_local(
-            async move { why_silent(&addr, ports, limit).await.map(|why| (addr, why)) },
-        );
+        let answer = ask(addr.clone());
+        checks.spawn_local(async move {
+            let error = answer.await.err()?;
+            (begun.elapsed() <= limit + DELAY_MAX).then_some((addr, error))
+        });
     }
     let mut silent = BTreeMap::new();
     while let Some(check) = checks.join_next().await {
@@ -58,20 +67,14 @@ pub async fn silent_ports(
     silent
 }
 
-/// Why a server does not answer; `None`: it does.
-async fn why_silent(addr: &str, ports: Ports, limit: Duration) -> Option<ClientError> {
-    let addr: BackendAddr = addr.parse().ok()?;
-    let begun = Instant::now();
-    let credentials = Credentials { user: String::new(), password: Secret::default() };
-    let ping = async {
-        let connector = Connector::new(&addr).with_credentials(&credentials);
-        let connector = if ports == Ports::Admin { connector.without_tls() } else { connector };
-        connector.connect(REPLY_BYTES_MAX).await?.request(&[b"PING"]).await.map(drop)
-    };
-    match within(limit, ping).await {
-        Ok(()) | Err(ClientError::Protocol(_) | ClientError::ReplyTooLarge(_)) => None,
-        Err(_) if begun.elapsed() > limit + DELAY_MAX => None,
-        Err(error) => Some(error),
+/// Succeeds with any reply. A TLS handshake is none, because a tunnel can make it for a server that hangs.
+async fn ping(addr: &str, ports: Ports) -> Result<(), ClientError> {
+    let Ok(addr) = addr.parse::<BackendAddr>() else { return Ok(()) };
+    let connector = Connector::new(&addr);
+    let connector = if ports == Ports::Admin { connector.without_tls() } else { connector };
+    match connector.connect(REPLY_BYTES_MAX).await?.request(&[b"PING"]).await {
+        Ok(_) | Err(ClientError::Protocol(_) | ClientError::ReplyTooLarge(_)) => Ok(()),
+        Err(error) => Err(error),
     }
 }
 

@@ -2,9 +2,8 @@
 //! `GET /api/keyway/liveness` of dashboards.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use net::liveness::{Ports, silent_ports};
+use net::liveness::{Observer, Ports};
 use serde::{Deserialize, Serialize};
 
 /// The path of a dashboard's answer. The request needs the header [`PROOF_HEADER`](crate::auth::PROOF_HEADER) with
@@ -13,9 +12,6 @@ pub const LIVENESS_PATH: &str = "/api/keyway/liveness";
 
 /// The maximum number of servers in one question.
 pub const SERVERS_MAX: usize = 256;
-
-/// How long an observer waits for a server.
-pub const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The question, as the query of the URL.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,13 +37,13 @@ impl LivenessQuery {
     }
 
     /// The answer of this process.
-    pub async fn answer(&self) -> LivenessReport {
+    pub async fn answer(&self, observer: &Observer) -> LivenessReport {
         let ports = if self.admin { Ports::Admin } else { Ports::Servers };
-        let errors = silent_ports(&self.addrs(), ports, LIVENESS_TIMEOUT).await;
-        let refused = errors.iter().filter(|(_, error)| error.is_connection_refused());
+        let errors = observer.silent(&self.addrs(), ports).await;
+        let refused = errors.iter().filter(|(_, error)| error.is_refused);
         LivenessReport {
             refused: refused.map(|(addr, _)| addr.clone()).collect(),
-            silent: errors.into_iter().map(|(addr, error)| (addr, error.to_string())).collect(),
+            silent: errors.into_iter().map(|(addr, error)| (addr, error.reason)).collect(),
         }
     }
 

@@ -44,5 +44,6 @@ mod sentinels;
 mod serve;
 mod server_access;
 mod settings_files;
+mod slow_primaries;
 mod subscribers;
 mod tls;

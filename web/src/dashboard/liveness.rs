@@ -5,6 +5,7 @@ use actix_web::http::header::HeaderName;
 use actix_web::web::{Data, Query};
 use admin_api::auth::{PROOF_HEADER, fleet_proof};
 use admin_api::liveness::LivenessQuery;
+use net::liveness::Observer;
 
 use super::Questioners;
 use crate::shared::reply;
@@ -25,5 +26,5 @@ pub(super) async fn page(
             "only processes with the same `product_auth` may ask this",
         )));
     }
-    Ok(reply::compact_json(&query.answer().await))
+    Ok(reply::compact_json(&query.answer(&Observer::of_process()).await))
 }

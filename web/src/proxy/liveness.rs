@@ -4,6 +4,7 @@
 use actix_web::HttpRequest;
 use actix_web::web::{Data, Query};
 use admin_api::liveness::LivenessQuery;
+use net::liveness::Observer;
 
 use crate::proxy::admin::Admin;
 use crate::shared::reply;
@@ -17,5 +18,5 @@ pub(crate) async fn page(
     query: Query<LivenessQuery>,
 ) -> Response {
     check_xauth(&request, &admin)?;
-    Ok(reply::compact_json(&query.answer().await))
+    Ok(reply::compact_json(&query.answer(&Observer::of_process()).await))
 }

@@ -152,8 +152,9 @@ async fn ask_about(
     is_decided: impl Fn(&Answers) -> bool,
 ) -> Answers {
     let mut questions = JoinSet::new();
-    let own = query.clone();
-    questions.spawn_local(async move { (observers.own, Vote::Silent(own.answer().await)) });
+    let (own, observer) = (query.clone(), client.observer.clone());
+    questions
+        .spawn_local(async move { (observers.own, Vote::Silent(own.answer(&observer).await)) });
     for addr in observers.dashboards {
         let (client, query) = (Rc::clone(client), query.clone());
         questions.spawn_local(async move {

@@ -15,7 +15,7 @@ use admin_api::generation::{Announcement, FROM_DASHBOARD, GroupsForm, Joined, Ke
 use admin_api::http::url_of;
 use admin_api::http::{HttpClient, HttpError, Method, send};
 use admin_api::lease::LeaseForm;
-use admin_api::liveness::{LIVENESS_PATH, LIVENESS_TIMEOUT, LivenessQuery, LivenessReport};
+use admin_api::liveness::{LIVENESS_PATH, LivenessQuery, LivenessReport};
 use admin_api::moves::MoverReport;
 use admin_api::placement::{DISMISS_PATH, NO_RULES, PLACEMENT_PATH, PlacementReport};
 use admin_api::primaries::PrimariesForm;
@@ -24,6 +24,7 @@ use admin_api::stats::Stats;
 use admin_api::{Model, SlotForm};
 use config::Secret;
 use coordinator::codis3::{Proxy, Sentinels};
+use net::liveness::{LIVENESS_TIMEOUT, Observer};
 use routing::placement::Dismissal;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -108,6 +109,8 @@ pub(crate) struct Proxies {
     http: HttpClient,
     product_name: String,
     password: Secret,
+    /// This process as an observer, beside the proxies.
+    pub(crate) observer: Observer,
     /// Sent with each slot update.
     announcement: RefCell<Announcement>,
     /// Part of each slot update.
@@ -122,6 +125,7 @@ impl Proxies {
             http,
             product_name: product_name.to_owned(),
             password,
+            observer: Observer::of_process(),
             announcement: RefCell::default(),
             durability: RefCell::default(),
         }

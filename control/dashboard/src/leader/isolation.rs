@@ -19,7 +19,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use admin_api::liveness::{LIVENESS_TIMEOUT, LivenessQuery, SERVERS_MAX};
+use admin_api::liveness::{LivenessQuery, SERVERS_MAX};
+use net::liveness::LIVENESS_TIMEOUT;
 use slog::warn;
 use tokio::time::sleep;
 
