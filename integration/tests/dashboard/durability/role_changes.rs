@@ -7,6 +7,7 @@ use integration::{DEADLINE, KeywayProxy, RedisServer, wait_until};
 use serde_json::{Value, json};
 
 use super::scene::{Scene, ask};
+use super::short_outages::wait_holds;
 
 fn maintenance(server: &RedisServer) -> Value {
     json!({"order": "maintain", "addr": server.addr()})
@@ -52,6 +53,7 @@ fn strict_does_not_execute_the_writes_that_were_held_for_the_only_replica() {
         KeywayProxy::options().workers(1),
         [RedisServer::options(), RedisServer::options()],
     );
+    wait_holds(&scene, &scene.proxy);
     // So the writes arrive before the failover.
     scene.dashboard.freeze();
     scene.servers[0].kill();

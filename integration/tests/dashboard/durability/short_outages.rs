@@ -37,7 +37,7 @@ fn start(mode: &str) -> Scene {
 }
 
 /// Waits until a proxy would hold the requests for the first primary.
-fn wait_holds(scene: &Scene, proxy: &KeywayProxy) {
+pub(super) fn wait_holds(scene: &Scene, proxy: &KeywayProxy) {
     wait_until("the primary has a successor", DEADLINE, || {
         let log = proxy.log().text();
         let last = log.lines().rfind(|line| line.contains("will wait for its failover"));
