@@ -1,8 +1,9 @@
 //! Placement rules with a dashboard.
 
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
 
-use integration::gate::Watch;
+use integration::gate::{Gate, Watch};
 use integration::moves::keys;
 use integration::{Browser, DEADLINE, KeywayDashboard, KeywayProxy, RedisServer, ZooKeeper};
 use routing::KeySpace;
@@ -130,7 +131,7 @@ fn the_page_suggests_adds_and_removes_rules() {
 fn the_next_leader_completes_an_interrupted_change_without_a_dead_proxy() {
     let (dir, servers) =
         (TempDir::new().expect("make a folder"), [(); 2].map(|()| RedisServer::start()));
-    let mut gates = servers.each_ref().map(|server| integration::gate::Gate::before(server.addr()));
+    let mut gates = servers.each_ref().map(|server| Gate::before(server.addr()));
     let mut dashboard = KeywayDashboard::in_directory(dir.path());
     dashboard.expect(&json!({"order": "add_servers", "addrs": gates.each_ref().map(|gate| gate.addr().to_string())}));
     let proxy = proxy_of(&dashboard);
@@ -172,36 +173,36 @@ fn the_next_leader_completes_an_interrupted_change_without_a_dead_proxy() {
     assert_eq!(servers.iter().map(keys).min(), Some(0));
 }
 
-#[test]
-fn an_interrupted_change_waits_for_the_keys_of_primaries_that_have_restarted_empty() {
-    let (dir, mut primaries) = (TempDir::new().unwrap(), [(); 2].map(|()| RedisServer::start()));
-    let replicas = primaries.each_ref().map(|it| RedisServer::options().replica_of(it).start());
-    let mut dashboard = KeywayDashboard::in_directory(dir.path());
+/// Increments the counters of 200 jobs, which must then have this value.
+fn count_jobs(proxy: &KeywayProxy, expected: u8) {
+    let mut client = proxy.client();
+    client.send(String::from_iter((0..200).map(|id| format!("INCR job:{id}\r\n"))));
+    assert_eq!(client.read_replies(200), format!(":{expected}\r\n").repeat(200).as_bytes());
+}
+
+/// Kills the dashboard of two groups before it has moved a job for a rule. The primaries stay paused, and their replicas
+/// disconnected.
+fn interrupt_change(
+    dashboard: &mut KeywayDashboard,
+    [primaries, replicas]: [&[RedisServer; 2]; 2],
+    rule: &str,
+) -> KeywayProxy {
+    let dir = TempDir::new().expect("make a folder");
     dashboard.add_servers(&primaries.each_ref().map(RedisServer::addr));
-    let proxy = proxy_of(&dashboard);
-    let (mut client, requests) =
-        (proxy.client(), String::from_iter((0..200).map(|id| format!("INCR job:{id}\r\n"))));
-    client.send(&requests);
-    assert_eq!(client.read_replies(200), b":1\r\n".repeat(200));
+    let proxy = proxy_of(dashboard);
+    count_jobs(&proxy, 1);
     dashboard.wait_product("the replicas have the keys", DEADLINE, |it| {
-        let keys = |group: usize| it["groups"][group]["servers"][1]["keys"].as_u64().unwrap_or(0);
-        keys(0) + keys(1) == 200
+        let keys = |group| it.pointer(&format!("/groups/{group}/servers/1/keys"))?.as_u64();
+        [0, 1].into_iter().filter_map(keys).sum::<u64>() == 200
     });
-    for server in &primaries {
+    for server in primaries {
         server.client().command(&["CLIENT", "PAUSE", "100000", "WRITE"]);
     }
     integration::log::note_fault();
     let mut command = integration::proxy::command(dir.path());
-    command.args([
-        "admin",
-        "--dashboard",
-        &dashboard.addr().to_string(),
-        "placement",
-        "add",
-        "job:*",
-    ]);
+    command.args(["admin", "--dashboard", &dashboard.addr().to_string(), "placement", "add", rule]);
     // Without a dashboard, the replicas would copy the empty primaries.
-    for replica in &replicas {
+    for replica in replicas {
         // With this priority, the change begins although they are disconnected.
         replica.client().command(&[
             "CONFIG",
@@ -216,10 +217,21 @@ fn an_interrupted_change_waits_for_the_keys_of_primaries_that_have_restarted_emp
         .iter()
         .for_each(|it| drop(it.client().command(&["CLIENT", "KILL", "TYPE", "replica"])));
     std::thread::scope(|scope| {
-        scope.spawn(|| command.output().unwrap());
-        dashboard.wait_product("it has begun", DEADLINE, |it| it["placement"]["next"].is_array());
+        scope.spawn(|| command.output().expect("run it"));
+        dashboard.wait_product("it has begun", DEADLINE, |it| {
+            it.pointer("/placement/next").is_some_and(Value::is_array)
+        });
         dashboard.kill();
     });
+    proxy
+}
+
+#[test]
+fn an_interrupted_change_waits_for_the_keys_of_primaries_that_have_restarted_empty() {
+    let (dir, mut primaries) = (TempDir::new().unwrap(), [(); 2].map(|()| RedisServer::start()));
+    let replicas = primaries.each_ref().map(|it| RedisServer::options().replica_of(it).start());
+    let mut dashboard = KeywayDashboard::in_directory(dir.path());
+    let proxy = interrupt_change(&mut dashboard, [&primaries, &replicas], "job:*");
     for server in &mut primaries {
         server.kill();
         server.restart();
@@ -234,8 +246,55 @@ fn an_interrupted_change_waits_for_the_keys_of_primaries_that_have_restarted_emp
     dashboard.wait_product("it has the rule", DEADLINE, |it| {
         it["placement"] == json!({"rules": ["job:*"]})
     });
-    client.send(&requests);
-    assert_eq!(client.read_replies(200), b":2\r\n".repeat(200));
+    count_jobs(&proxy, 2);
+}
+
+/// Holds the next attempt to resume a change at its read of the store, until two messages were received.
+#[derive(Debug, Default)]
+struct HoldResume(Mutex<Option<SyncSender<()>>>);
+
+impl Watch for HoldResume {
+    fn see(&self, request: &[u8]) {
+        if String::from_utf8_lossy(request).contains("confirmed-rules")
+            && let Some(sender) = self.0.lock().expect("no panic").take()
+        {
+            let _ = sender.send(()).and_then(|()| sender.send(()));
+        }
+    }
+}
+
+#[test]
+fn a_resumed_change_searches_the_primary_that_has_just_taken_over() {
+    let (zookeeper, watch) = (ZooKeeper::start(), Arc::new(HoldResume::default()));
+    let gate = Gate::watched(zookeeper.addr(), Arc::<HoldResume>::clone(&watch));
+    let start = || KeywayDashboard::on_zookeeper(&gate.addr().to_string(), "10s");
+    let mut primaries = [(); 2].map(|()| RedisServer::start());
+    let replicas = primaries.each_ref().map(|it| RedisServer::options().replica_of(it).start());
+    assert!(routing::slot_of(b"xa").index() < 512, "the jobs must move to the first group");
+    let proxy = interrupt_change(&mut start(), [&primaries, &replicas], "job:*=xa");
+    let [target, source] = &mut primaries;
+    source.kill();
+    source.restart();
+    // So it still answers as a primary after the promotion.
+    source.client().command(&["ACL", "SETUSER", "default", "-slaveof", "-replicaof"]);
+    target.client().command(&["CLIENT", "UNPAUSE"]);
+    let dashboard = start();
+    dashboard.log().wait_for("may not have the data of group 2");
+
+    // The promotion happens while the leader waits for the primary of the first group.
+    let (sender, receiver) = sync_channel(0);
+    *watch.0.lock().unwrap() = Some(sender);
+    receiver.recv_timeout(DEADLINE).unwrap();
+    target.freeze();
+    receiver.recv_timeout(DEADLINE).unwrap();
+    let promotion = json!({"order": "promote", "group": 2, "addr": replicas[1].addr()});
+    dashboard.confirm(&promotion).unwrap();
+    target.thaw();
+
+    dashboard.wait_product("it has the rule", DEADLINE, |it| {
+        it["placement"] == json!({"rules": ["job:*=xa"]})
+    });
+    count_jobs(&proxy, 2);
 }
 
 #[test]

@@ -8,11 +8,11 @@ use std::rc::Rc;
 
 use admin_api::moves::MoveOptions;
 use routing::BackendAddr;
-use transfer::{KeyTransfer, TransferContext, TransferObserver, TransferRequest};
+use transfer::{KeyTransfer, SlotPrimaries, TransferContext, TransferObserver, TransferRequest};
 
 use super::Control;
 use crate::error::{DashboardError, Result};
-use crate::product::{Batch, Position, PrimaryState, Refusal, is_promoting, slot_set};
+use crate::product::{Batch, Position, PrimaryState, Product, Refusal, is_promoting, slot_set};
 
 /// The processes that were the primaries of some groups, and had their data. It cannot outlast the term of its leader.
 pub(crate) struct CheckedPrimaries<'c> {
@@ -103,6 +103,16 @@ impl CheckedPrimaries<'_> {
         };
         let context = self.bound(self.control.context_between(batch.source, batch.target));
         Some(KeyTransfer::new(request, context, observer))
+    }
+
+    /// The primary of each slot. An earlier copy of the product can name one that was replaced before the check, so it only
+    /// provides those of the other groups.
+    pub(crate) fn of_slots(&self, product: &Product) -> SlotPrimaries {
+        let addr = |group| match self.by_group.get(&group) {
+            Some(process) => process.addr.as_str(),
+            None => product.primary(group).unwrap_or_default(),
+        };
+        SlotPrimaries::of(product.slots().iter().map(|slot| addr(slot.group_id)))
     }
 
     /// Whether the product has another primary for one of the groups.

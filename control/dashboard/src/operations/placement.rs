@@ -74,7 +74,7 @@ async fn resume(control: &Control) -> Result<(), String> {
         let change = RuleChange {
             old: &pending.rules,
             new,
-            primaries: &primaries(&before),
+            primaries: &checked.of_slots(&before),
             context: &checked.context(),
             check_driver,
             replicas: &|primary, side| replicas(control, primary, side),
@@ -118,7 +118,7 @@ pub(crate) async fn change(
     let change = RuleChange {
         old,
         new: &new,
-        primaries: &primaries(&before),
+        primaries: &checked.of_slots(&before),
         context: &checked.context(),
         check_driver,
         replicas: &|primary, side| replicas(control, primary, side),
