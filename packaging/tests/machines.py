@@ -17,11 +17,13 @@ CLONE_NEWNET = 0x40000000
 BOOT = """for group in $GROUPS_OF_MACHINE; do echo $$ >$group/cgroup.procs; done
 while "$@"; [ $? = 133 ]; do :; done"""
 
+# A shutdown stops all processes for a moment. If nsenter were the parent, it would stop itself too, for ever, and the
+# machine would wait for it to reap its child. So a shell outside the machine's process namespace is the parent.
 SSH = f"""#!/bin/sh
 [ "$1" != -t ] || shift
 first=$(pgrep --parent "$(pgrep --parent "$(cat "$MACHINES/$1.pid")")") || exit 255
 shift
-exec env --ignore-environment PATH={PATH} nsenter --all --target "$first" sh -c "cd /root && $*"
+exec env --ignore-environment PATH={PATH} nsenter --all --no-fork --target "$first" sh -c 'sh -c "$0"; exit' "cd /root && $*"
 """
 
 SCP = """#!/bin/sh
