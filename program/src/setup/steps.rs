@@ -70,9 +70,10 @@ impl Run<'_> {
         let mut proxy = vec![format!("keyway admin proxies remove {old_name}:11080 --force")];
         if let Some(new) = self.site.members().find(|host| new.contains(host)).map(Host::bracketed)
         {
+            // A leader of etcd drops a change of the members while it has older entries to apply.
             etcd.push(format!(
                 "etcdctl member remove $(etcdctl member list | grep -F //{old_name}:2380 | cut -d , -f 1) \
-                 && etcdctl member add {new} --peer-urls https://{new}:2380"
+                 && for try in 1 2 3; do etcdctl member add {new} --peer-urls https://{new}:2380 && break; done"
             ));
         }
         proxy.retain(|_| !new.contains(old));

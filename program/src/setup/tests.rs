@@ -124,6 +124,20 @@ fn a_later_run_changes_only_what_it_must() {
 }
 
 #[test]
+fn a_member_that_etcd_has_dropped_is_added_again() {
+    let steps = Scene::new("a b c").run("d --replace c").unwrap();
+    let line = steps.lines().find(|line| line.starts_with("etcdctl")).unwrap();
+    for (dropped, adds, success) in [(0, 1, true), (1, 2, true), (3, 3, false)] {
+        let etcd = format!(
+            "n=0; etcdctl() {{ [ $2 != add ] || {{ echo $3; [ $((n += 1)) -gt {dropped} ]; }}; }}"
+        );
+        let done = std::process::Command::new("sh").arg("-c").arg(etcd + "\n" + line).output();
+        let done = done.unwrap();
+        assert_eq!((done.stdout, done.status.success()), (b"d\n".repeat(adds), success));
+    }
+}
+
+#[test]
 fn an_edit_stays_until_its_file_has_to_change_and_then_needs_consent() {
     let (scene, name) = (Scene::new("a b c"), "a/etc/keyway/server.conf");
     std::fs::write(scene.path(name), "edited").unwrap();
