@@ -89,11 +89,12 @@ fn check_with_second_answer(answer: &'static str) {
     gate.lead_to(role.addr());
     assign_all(&proxy, new.addr());
     wait_subscribed(&new);
-    let mut number = 0;
+    let (mut number, mut questions) = (0, 0);
     wait_until("the proxy has asked again", DEADLINE, || {
         number += 1;
         publish_and_expect(&mut publisher, &mut subscriber, &number.to_string());
-        if role.recorded().len() > 1 { Ok(()) } else { Err(role.recorded()) }
+        questions += role.recorded().len();
+        if questions > 1 { Ok(()) } else { Err(questions) }
     });
     publish_and_expect(&mut publisher, &mut subscriber, "last");
     // Before the gate closes.
