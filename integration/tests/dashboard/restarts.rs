@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use integration::counter::CountingClient;
 use integration::wait::let_pass;
-use integration::{KeywayDashboard, RedisServer};
+use integration::{DEADLINE, KeywayDashboard, RedisServer};
 use serde_json::json;
 
 use crate::joining::has_problem;
-use crate::scene::cases::{self, ADVISE, Case, OFF, SYNC_DELAY};
+use crate::scene::cases::{self, ADVISE, Case, OFF, WIPE_TIME};
 use crate::scene::group::{Group, OLD_KEYS, expect_keys};
 
 /// Times until the restart in milliseconds: before, during and after a failover, which begins after five seconds.
@@ -21,9 +21,6 @@ const DELAYS_MS: [u64; 7] = [0, 2000, 4700, 5200, 5700, 7000, 20_000];
 
 /// The same for a second death, within `failover_pause`.
 const SECOND_DELAYS_MS: [u64; 2] = [0, 9000];
-
-/// After this time, a replica that still follows the restarted primary has lost its data.
-const WIPE_TIME: Duration = Duration::from_secs(SYNC_DELAY + 3);
 
 /// What a server finds at its restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +93,37 @@ fn no_key_is_lost_whenever_a_primary_restarts() {
         Case::new("with all data", |group| loses_no_key(group, 0, Disk::AppendOnlyFile, 0));
     all.push(complete.option("appendonly", "yes"));
     cases::run(&[], all);
+}
+
+/// Only the primary hears from the replica, for longer than the dashboard waits for a replica without durable writes.
+fn restart_beside_silent_replica(group: &mut Group<'_>) {
+    group.gates[1].freeze();
+    group.restart_empty(0);
+    let_pass(Duration::from_secs(10) + WIPE_TIME);
+    group.expect_old_keys_on(1);
+    group.gates[1].pass();
+}
+
+#[test]
+fn a_replica_keeps_its_keys_while_the_dashboard_cannot_park_it() {
+    let durable = Case::new("durable", |group| {
+        group.dashboard.expect(&json!({"order": "set_durability", "mode": "on"}));
+        group.dashboard.wait_product("the replica is in sync", DEADLINE, |product| {
+            product["in_sync"].to_string().contains(&group.addr(1))
+        });
+        restart_beside_silent_replica(group);
+        group.wait_primary(1);
+        group.expect_recovery();
+    });
+    let plain = Case::new("not durable", |group| {
+        restart_beside_silent_replica(group);
+        group.wait("the replica is kept", |report| report.has("only_copy"));
+        group.expect_old_keys_on(1);
+    });
+    std::thread::scope(|scope| {
+        scope.spawn(|| cases::run(&[], vec![durable.with_gates()]));
+        cases::run(&[], vec![plain.with_gates()]);
+    });
 }
 
 /// Restarts the primary, and checks that the replica keeps everything. Returns the keys from before the restart.

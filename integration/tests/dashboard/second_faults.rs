@@ -5,11 +5,12 @@
 use integration::moves::{check_keys, write_keys};
 use integration::ports::free_port;
 use integration::proxy::{ProxyOptions, command};
+use integration::wait::let_pass;
 use integration::{DEADLINE, Etcd, KeywayDashboard, KeywayProxy, RedisServer, disk, wait_until};
 use tempfile::TempDir;
 
 use crate::joining::has_problem;
-use crate::scene::cases::SYNC_DELAY;
+use crate::scene::cases::{SYNC_DELAY, WIPE_TIME};
 use crate::scene::proxy_with;
 
 const KEYS: usize = 200;
@@ -137,6 +138,25 @@ fn a_dashboard_with_a_full_disk_names_it_and_protects_replicas() {
         text.contains("File too large") && text.contains("directory")
     });
     site.restart_primary_empty();
+    site.dashboards[0].log().wait_for("a replica was parked");
+    free();
+    site.expect_failover();
+}
+
+#[test]
+fn a_dashboard_without_its_store_protects_a_replica_that_it_cannot_ask() {
+    let mut site = Site::start(1, &[]);
+    let free = disk::fill(site.dashboards[0].process_id());
+    site.dashboards[0]
+        .order(&serde_json::json!({"order": "create_group", "group": 2}))
+        .expect_err("it is not stored");
+    let mut replica = site.replica.client();
+    assert_eq!(replica.text(&["CONFIG", "SET", "requirepass", "unknown"]), "+OK\r\n");
+    replica.text(&["CLIENT", "KILL", "TYPE", "normal"]);
+    site.restart_primary_empty();
+    let_pass(WIPE_TIME);
+    check_keys(&mut replica, KEYS, 10);
+    assert_eq!(replica.text(&["CONFIG", "SET", "requirepass", ""]), "+OK\r\n");
     site.dashboards[0].log().wait_for("a replica was parked");
     free();
     site.expect_failover();

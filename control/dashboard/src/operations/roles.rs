@@ -1,13 +1,14 @@
 //! The loop that keeps each group as the product describes it.
 //!
 //! ```text
-//! answers of servers ──► compare ─┬─► park
+//! answers of servers ──► compare ─┬─► park, and delay the snapshot of the primary
 //!                                 └─► ask again ──► compare ──► store the lineage ──► other steps
 //! ```
 //!
 //! `product/compare.rs` decides; this file only executes. `roles/requests.rs` has the orders of operators.
 //!
-//! Bounds: one task for each group, and one for each replica that is parked; besides that, a server gets at most one role per [`RETRY_DELAY`].
+//! Bounds: one task for each group, and one for each replica that is parked or snapshot that is delayed; besides that, a server gets
+//! at most one role per [`RETRY_DELAY`].
 
 pub(crate) mod min_replicas;
 mod requests;
@@ -65,14 +66,16 @@ pub(crate) struct Roles {
     busy: RefCell<BTreeSet<u16>>,
     /// The replicas that are being parked.
     parking: RefCell<BTreeSet<String>>,
+    /// The primaries that have just disconnected their replicas.
+    delaying: RefCell<BTreeSet<String>>,
     /// By address.
     attempts: RefCell<BTreeMap<String, RoleAttempt>>,
 }
 
 impl Roles {
     pub(crate) fn new(control: Rc<Control>, failover: Rc<Failover>) -> Self {
-        let (busy, parking, attempts) = Default::default();
-        Self { control, failover, busy, parking, attempts }
+        let (busy, parking, delaying, attempts) = Default::default();
+        Self { control, failover, busy, parking, delaying, attempts }
     }
 
     /// The last change of a server's role.
@@ -112,6 +115,7 @@ impl Roles {
         let is_open = |(id, compared): &(&u16, &Comparison)| {
             self.failover.advise(**id, compared);
             self.park(**id, compared);
+            self.delay_snapshot(compared);
             compared.lineage != control.histories.of(**id)
                 || compared.steps.iter().any(|step| self.is_due(**id, compared, step))
         };
@@ -148,6 +152,22 @@ impl Roles {
                 note(&roles.control, id, action.filter(|_| is_noted));
             });
         }
+    }
+
+    /// Keeps the primary from overwriting a replica that is slow to be parked, or does not answer.
+    fn delay_snapshot(self: &Rc<Self>, compared: &Comparison) {
+        let addr = &compared.lineage.primary;
+        if !compared.delays_snapshot || !self.delaying.borrow_mut().insert(addr.clone()) {
+            return;
+        }
+        let (roles, addr) = (Rc::clone(self), addr.clone());
+        self.control.spawn(async move {
+            if let Err(error) = roles.control.servers.disconnect_replicas(&addr).await {
+                warn!(roles.control.log, "cannot delay the snapshot of a primary"; "server" => &addr, "error" => %error);
+            }
+            sleep(RETRY_DELAY).await;
+            roles.delaying.borrow_mut().remove(&addr);
+        });
     }
 
     fn is_due(&self, id: u16, compared: &Comparison, step: &RoleStep) -> bool {

@@ -16,10 +16,12 @@
 //! | `members.rs`  | does each other server follow it, and may it?        |
 //! | `choice.rs`   | which replica takes over?                            |
 //! | `ended.rs`    | may it do that without the timer?                    |
+//! | `snapshot.rs` | would the snapshot of the primary destroy data?      |
 //!
 //! Invariants:
 //! F-12 a server only gets the order to follow a primary that answers and has the group's data.
-//! F-13 a replica is parked while the process at its primary's address lacks data that the replica has.
+//! F-13 a replica is parked while the process at its primary's address lacks data that the replica has. Until then, that process
+//! is kept from sending its snapshot.
 
 mod catch_up;
 mod choice;
@@ -28,6 +30,7 @@ mod files;
 mod latest;
 mod members;
 mod primary;
+mod snapshot;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -134,6 +137,8 @@ pub(crate) struct Comparison {
     pub(crate) obstacle: Option<String>,
     /// The process of the primary has ended, and the candidate takes over without the timer.
     pub(crate) has_ended: bool,
+    /// The primary is about to overwrite a server that is not parked yet, so it must disconnect its replicas.
+    pub(crate) delays_snapshot: bool,
     pub(crate) steps: Vec<RoleStep>,
 }
 
@@ -189,6 +194,7 @@ pub(crate) fn compare<'a>(scene: &'a Scene<'a>, lineage: &Lineage) -> Option<Com
         complete: addrs().filter(|addr| it.is_complete_member(addr)).cloned().collect(),
         unordered: unordered.cloned().collect(),
         rescuer: it.rescuer(&replicas),
+        delays_snapshot: it.is_snapshot_harmful(&primary, &steps),
         lineage: it.lineage,
         primary,
         replicas,

@@ -7,6 +7,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::thread;
+use std::time::Duration;
 
 use integration::redis_server::RedisOptions;
 use integration::{DEADLINE, Gate, KeywayDashboard, RedisServer, wait_until};
@@ -19,6 +20,9 @@ use super::watch::Watch;
 
 /// The default of `repl-diskless-sync-delay` in all supported servers, in seconds. The fixture sets 0.
 pub(crate) const SYNC_DELAY: u64 = 5;
+
+/// After this time, a replica that still follows the restarted primary has lost its data.
+pub(crate) const WIPE_TIME: Duration = Duration::from_secs(SYNC_DELAY + 3);
 
 /// The shortest `failover_after`.
 pub(crate) const HASTY: (&str, &str) = ("KEYWAY_DASHBOARD_FAILOVER_AFTER", "2s");

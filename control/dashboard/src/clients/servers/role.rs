@@ -22,6 +22,8 @@ const COMMANDS: [&str; 2] = ["SLAVEOF", "REPLICAOF"];
 /// So the clients of a server notice its new role.
 const KILL_CLIENTS: [&[u8]; 4] = [b"CLIENT", b"KILL", b"TYPE", b"normal"];
 
+const KILL_REPLICAS: [&[u8]; 4] = [b"CLIENT", b"KILL", b"TYPE", b"slave"];
+
 /// The role that a server gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NewRole<'a> {
@@ -59,6 +61,12 @@ impl Servers {
             Ok(Ok(unsaved.filter(|_| info.get("config_file").is_some_and(|file| !file.is_empty()))))
         };
         within(ANSWER_TIMEOUT, changed).await.map_err(|error| format!("{addr}: {error}"))?
+    }
+
+    /// Closes the connections of a primary's replicas. They connect again, and `repl-diskless-sync-delay` begins again.
+    pub(crate) async fn disconnect_replicas(&self, addr: &str) -> Result<(), ClientError> {
+        let closed = self.talk(addr, async |client| client.execute(&KILL_REPLICAS).await);
+        within(ANSWER_TIMEOUT, closed).await.map(drop)
     }
 
     async fn change_role(

@@ -1,7 +1,7 @@
 //! Parks the replicas of a primary that has returned with less data (INVARIANT F-13). That needs no leader and no store.
 //!
 //! `product/compare.rs` decides, from the last known lineage. That may be outdated, and the leader then lets the replica follow
-//! again. So a replica is only parked once for each process of its primary.
+//! again. So a replica is only parked once for each process of its primary, and a snapshot is only delayed for [`DELAY_TIME_MAX`].
 //!
 //! Bounds: [`PATIENCE`] for the store, and for replicas that delay the others.
 
@@ -9,17 +9,23 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coordinator::codis3::Group;
+use futures_util::future::{join, join_all};
 use routing::durability::RunIds;
 use slog::warn;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use super::Watch;
+use super::{STATE_PERIOD, Watch};
 use crate::clients::servers::{LastAnswer, NewRole};
 use crate::clients::store::Document;
 use crate::events::now;
-use crate::product::{Durability, Lineage, Mandate, RoleStep, Scene, ServerState, Sight, compare};
+use crate::product::{
+    Comparison, Durability, Lineage, Mandate, RoleStep, Scene, ServerState, Sight, compare,
+};
 
 const PATIENCE: Duration = Duration::from_millis(500);
+
+/// Counted from the start of the primary.
+const DELAY_TIME_MAX: Duration = Duration::from_secs(60);
 
 impl Watch {
     /// Asks the primary of a group, and its replicas if it is a new process.
@@ -36,17 +42,48 @@ impl Watch {
             timeout(PATIENCE, self.read_in_sync(group.id))
         );
         let lineage = stored.ok().and_then(Result::ok).unwrap_or(lineage);
-        for (addr, seen) in self.exposed(&group, &lineage, members.ok().flatten()) {
-            let processes = [seen.run_id.clone(), primary.run_id.clone()];
-            let is_waiting = |state: &ServerState| {
-                state.run_id == seen.run_id && state.follows(&first.addr) && !state.is_linked()
-            };
-            let is_due = is_waiting(&seen) && self.parked.borrow().get(&addr) != Some(&processes);
-            if is_due && self.servers.set_role(&addr, NewRole::Parked, is_waiting).await.is_ok() {
-                warn!(self.log, "a replica was parked, because its primary has restarted";
-                    "server" => &addr, "primary" => &first.addr, "keys" => seen.keys);
-                self.parked.borrow_mut().insert(addr, processes);
+        let members = members.ok().flatten();
+        let compared = || self.compare(&group, &lineage, members.clone());
+        let parked =
+            Vec::from_iter(compared().into_iter().flat_map(|one| one.steps).filter_map(|step| {
+                match step {
+                    RoleStep::Park(addr) => self.servers.last_state(&addr).map(|seen| (addr, seen)),
+                    _ => None,
+                }
+            }));
+        let is_harmful =
+            || primary.uptime < DELAY_TIME_MAX && compared().is_some_and(|one| one.delays_snapshot);
+        let delay = async || {
+            if is_harmful() {
+                // After an error, it is repeated.
+                let _ = self.servers.disconnect_replicas(&first.addr).await;
             }
+        };
+        let keep_delaying = async {
+            loop {
+                sleep(STATE_PERIOD).await;
+                let _ = self.servers.info(&first.addr).await;
+                delay().await;
+            }
+        };
+        let park = |(addr, seen)| self.park(addr, seen, &first.addr, &primary);
+        tokio::select! {
+            biased;
+            _ = join(delay(), join_all(parked.into_iter().map(park))) => {}
+            () = keep_delaying => {}
+        }
+    }
+
+    async fn park(&self, addr: String, seen: ServerState, primary: &str, process: &ServerState) {
+        let processes = [seen.run_id.clone(), process.run_id.clone()];
+        let is_waiting = |state: &ServerState| {
+            state.run_id == seen.run_id && state.follows(primary) && !state.is_linked()
+        };
+        let is_due = is_waiting(&seen) && self.parked.borrow().get(&addr) != Some(&processes);
+        if is_due && self.servers.set_role(&addr, NewRole::Parked, is_waiting).await.is_ok() {
+            warn!(self.log, "a replica was parked, because its primary has restarted";
+                "server" => &addr, "primary" => primary, "keys" => seen.keys);
+            self.parked.borrow_mut().insert(addr, processes);
         }
     }
 
@@ -60,13 +97,13 @@ impl Watch {
         serde_json::from_slice::<Durability>(&node.data).ok()?.members(group)
     }
 
-    /// The servers that a leader would park.
-    fn exposed(
+    /// What a leader would see.
+    fn compare(
         &self,
         group: &Group,
         lineage: &Lineage,
         members: Option<RunIds>,
-    ) -> Vec<(String, ServerState)> {
+    ) -> Option<Comparison> {
         let last = self.servers.last();
         let scene = Scene {
             members,
@@ -81,10 +118,6 @@ impl Watch {
             mandate: &Mandate::default(),
             now: now(),
         };
-        let parked = |step| match step {
-            RoleStep::Park(addr) => last.get(&addr)?.state.clone().map(|state| (addr, state)),
-            _ => None,
-        };
-        compare(&scene, lineage).into_iter().flat_map(|one| one.steps).filter_map(parked).collect()
+        compare(&scene, lineage)
     }
 }

@@ -4,6 +4,7 @@ mod ended;
 mod latest;
 mod refusals;
 mod restarts;
+mod snapshot;
 
 use coordinator::codis3::GroupServer;
 use tokio::time::Instant;

@@ -4,7 +4,7 @@ use super::{Cut, Server, Work};
 use crate::wire::Reply;
 
 impl Server {
-    /// `CLIENT GETNAME`, `SETNAME name`, `LIST`, `KILL addr` and `KILL TYPE normal`.
+    /// `CLIENT GETNAME`, `SETNAME name`, `LIST`, `KILL addr`, `KILL TYPE slave` and `KILL TYPE normal`.
     pub(super) fn client(&self, conn: u64, request: &[String]) -> Reply {
         let order = request[1].to_ascii_uppercase();
         match (order.as_str(), &request[2..]) {
@@ -32,6 +32,10 @@ impl Server {
                     return Reply::error("ERR No such client");
                 };
                 self.kill(id);
+                Reply::ok()
+            }
+            ("KILL", [_, kind]) if kind == "slave" => {
+                self.end_stream();
                 Reply::ok()
             }
             ("KILL", [_, _]) => {

@@ -1,0 +1,41 @@
+//! Whether the snapshot that a primary is about to send would destroy data (INVARIANT F-13).
+//!
+//! Parking needs several answers of the replica within `repl-diskless-sync-delay`. A replica can be too slow for that, or
+//! unreachable for the dashboard. The delay begins again whenever the primary disconnects its replicas, which needs none of them.
+
+use super::{Comparing, PrimaryState, RoleStep};
+use crate::product::lineage::Standing;
+
+impl Comparing<'_> {
+    /// `steps` show the servers that answer, and are at risk.
+    pub(super) fn is_snapshot_harmful(&self, primary: &PrimaryState, steps: &[RoleStep]) -> bool {
+        let Some(state) = self.state(self.addr) else { return false };
+        if state.replicas.iter().all(|(_, is_online)| *is_online) {
+            return false;
+        }
+        let is_at_risk = |addr: &String, may_have_more: bool| {
+            steps.iter().any(|step| matches!(step, RoleStep::Park(parked) if parked == addr))
+                || (may_have_more && self.state(addr).is_none())
+        };
+        let standing = |addr| self.lineage.server(addr).standing;
+        let mut others = self.others.iter().map(|one| &one.addr);
+        match primary {
+            // It may list a replica under another address than the product has.
+            PrimaryState::Lost | PrimaryState::Undecided => {
+                others.any(|addr| is_at_risk(addr, standing(addr) != Standing::Released))
+            }
+            // Its other replicas must stay connected.
+            PrimaryState::Serving => {
+                // Both times are whole seconds.
+                let started = self.scene.now.saturating_sub(state.uptime.as_secs() + 1);
+                let has_lost = self.lineage.loss.as_ref().is_some_and(|loss| loss.time >= started);
+                state.replicas.iter().all(|(addr, is_online)| {
+                    !is_online
+                        && others.clone().any(|other| other == addr)
+                        && is_at_risk(addr, has_lost && standing(addr) == Standing::Kept)
+                })
+            }
+            PrimaryState::Unasked | PrimaryState::Silent | PrimaryState::Demoted(_) => false,
+        }
+    }
+}
