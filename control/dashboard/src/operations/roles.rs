@@ -156,8 +156,8 @@ impl Roles {
 
     /// Keeps the primary from overwriting a replica that is slow to be parked, or does not answer.
     fn delay_snapshot(self: &Rc<Self>, compared: &Comparison) {
-        let addr = &compared.lineage.primary;
-        if !compared.delays_snapshot || !self.delaying.borrow_mut().insert(addr.clone()) {
+        let Some(addr) = &compared.harmful_sender else { return };
+        if !self.delaying.borrow_mut().insert(addr.clone()) {
             return;
         }
         let (roles, addr) = (Rc::clone(self), addr.clone());

@@ -137,8 +137,8 @@ pub(crate) struct Comparison {
     pub(crate) obstacle: Option<String>,
     /// The process of the primary has ended, and the candidate takes over without the timer.
     pub(crate) has_ended: bool,
-    /// The primary is about to overwrite a server that is not parked yet, so it must disconnect its replicas.
-    pub(crate) delays_snapshot: bool,
+    /// The primary, if it is about to overwrite a server that is not parked yet. It must disconnect its replicas.
+    pub(crate) harmful_sender: Option<String>,
     pub(crate) steps: Vec<RoleStep>,
 }
 
@@ -194,7 +194,7 @@ pub(crate) fn compare<'a>(scene: &'a Scene<'a>, lineage: &Lineage) -> Option<Com
         complete: addrs().filter(|addr| it.is_complete_member(addr)).cloned().collect(),
         unordered: unordered.cloned().collect(),
         rescuer: it.rescuer(&replicas),
-        delays_snapshot: it.is_snapshot_harmful(&primary, &steps),
+        harmful_sender: it.is_snapshot_harmful(&primary, &steps).then(|| first.addr.clone()),
         lineage: it.lineage,
         primary,
         replicas,

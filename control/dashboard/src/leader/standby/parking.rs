@@ -51,8 +51,10 @@ impl Watch {
                     _ => None,
                 }
             }));
-        let is_harmful =
-            || primary.uptime < DELAY_TIME_MAX && compared().is_some_and(|one| one.delays_snapshot);
+        let is_harmful = || {
+            primary.uptime < DELAY_TIME_MAX
+                && compared().is_some_and(|one| one.harmful_sender.is_some())
+        };
         let delay = async || {
             if is_harmful() {
                 // After an error, it is repeated.

@@ -3,7 +3,7 @@
 //! Parking needs several answers of the replica within `repl-diskless-sync-delay`. A replica can be too slow for that, or
 //! unreachable for the dashboard. The delay begins again whenever the primary disconnects its replicas, which needs none of them.
 
-use super::{Comparing, PrimaryState, RoleStep};
+use super::{Comparing, PrimaryState, RoleStep, Sight};
 use crate::product::lineage::Standing;
 
 impl Comparing<'_> {
@@ -13,9 +13,15 @@ impl Comparing<'_> {
         if state.replicas.iter().all(|(_, is_online)| *is_online) {
             return false;
         }
+        let is_unknown = |addr: &String| match (self.scene.sight)(addr) {
+            Sight::Answer(_) => false,
+            Sight::Silent(_) => true,
+            // In a new group, nothing suggests a restart.
+            Sight::Unasked => !self.lineage.primary.is_empty(),
+        };
         let is_at_risk = |addr: &String, may_have_more: bool| {
             steps.iter().any(|step| matches!(step, RoleStep::Park(parked) if parked == addr))
-                || (may_have_more && self.state(addr).is_none())
+                || (may_have_more && is_unknown(addr))
         };
         let standing = |addr| self.lineage.server(addr).standing;
         let mut others = self.others.iter().map(|one| &one.addr);

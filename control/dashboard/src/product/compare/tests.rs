@@ -49,6 +49,8 @@ struct World {
     recents: Recents,
     mandate: Mandate,
     members: Option<routing::durability::RunIds>,
+    /// The servers without a state have not been asked yet.
+    is_starting: bool,
     time: Instant,
     now: u64,
 }
@@ -64,6 +66,7 @@ impl World {
             recents: Recents::default(),
             mandate: Mandate { repairs_roles: true, ..Mandate::default() },
             members: None,
+            is_starting: false,
             time: Instant::now(),
             now: 1000,
         }
@@ -141,8 +144,10 @@ impl World {
         let scene = Scene {
             members: self.members.clone(),
             group: &self.group,
-            sight: &|addr| {
-                self.states.get(addr).map_or(Sight::Silent(Duration::ZERO), Sight::Answer)
+            sight: &|addr| match self.states.get(addr) {
+                Some(state) => Sight::Answer(state),
+                None if self.is_starting => Sight::Unasked,
+                None => Sight::Silent(Duration::ZERO),
             },
             recents: &self.recents,
             twin: &|_| None,
