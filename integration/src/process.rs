@@ -4,7 +4,6 @@
 //! Signals use the process id, which cannot be reused before that.
 
 use std::fs::DirEntry;
-use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -12,13 +11,6 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::log::note_fault;
 use crate::wait::{DEADLINE, wait_until};
-
-/// Returns a command that runs a program with a hard limit of open files.
-pub(crate) fn limited(program: &Path, files: u32) -> Command {
-    let mut command = Command::new("sh");
-    command.args(["-c", &format!("ulimit -n {files} && exec \"$0\" \"$@\"")]).arg(program);
-    command
-}
 
 /// A running child process.
 #[derive(Debug)]

@@ -22,7 +22,7 @@ use crate::certificates::PemFiles;
 use crate::log::{ExpectedLines, Log};
 use crate::network::Host;
 use crate::ports::free_port;
-use crate::process::{Process, limited};
+use crate::process::Process;
 use crate::raw_client::RawClient;
 use crate::redis_server::RedisServer;
 use crate::wait::{DEADLINE, wait_until};
@@ -39,7 +39,6 @@ pub struct ProxyOptions {
     has_dashboard: bool,
     slots: Option<serde_json::Value>,
     arguments: Vec<String>,
-    variables: Vec<(&'static str, &'static str)>,
     workers: Option<u32>,
     ports: Option<(u16, u16)>,
     open_files_max: Option<u32>,
@@ -74,13 +73,6 @@ impl ProxyOptions {
     #[must_use]
     pub fn argument(mut self, argument: &str) -> Self {
         self.arguments.push(argument.to_owned());
-        self
-    }
-
-    /// Sets an environment variable.
-    #[must_use]
-    pub fn variable(mut self, name: &'static str, value: &'static str) -> Self {
-        self.variables.push((name, value));
         self
     }
 
@@ -187,11 +179,7 @@ impl ProxyOptions {
             let file = write(&dir, "slots.json", &slots.to_string());
             command.arg("--fillslots").arg(file);
         }
-        command
-            .args(&self.arguments)
-            .envs(self.variables)
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped());
+        command.args(&self.arguments).stdout(Stdio::null()).stderr(Stdio::piped());
         keep_state_in(&mut command, self.state_home.as_deref().unwrap_or(dir.path()));
         let mut process = Process::spawn("keyway", &mut command).unwrap_or_else(|error| {
             panic!(
@@ -485,6 +473,13 @@ pub fn keep_state_in(command: &mut Command, dir: &Path) {
         .env_remove("KEYWAY_REDIS8_SERVER")
         .env_remove("KEYWAY_VALKEY_SERVER")
         .env_remove("KEYWAY_SEED");
+}
+
+/// Returns a command that runs a program with a hard limit of open files.
+fn limited(program: &Path, files: u32) -> Command {
+    let mut command = Command::new("sh");
+    command.args(["-c", &format!("ulimit -n {files} && exec \"$0\" \"$@\"")]).arg(program);
+    command
 }
 
 fn write(dir: &TempDir, name: &str, text: &str) -> PathBuf {

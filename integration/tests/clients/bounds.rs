@@ -154,22 +154,11 @@ fn a_client_with_too_much_output_is_closed() {
 
 #[test]
 fn the_memory_limit_holds_when_clients_do_not_read() {
-    check_memory_limit(KeywayProxy::options(), 256);
-}
-
-#[test]
-fn a_small_memory_limit_holds_for_the_memory_in_use() {
-    // The allocator keeps freed memory for a second, and that alone can be half of this limit.
-    check_memory_limit(KeywayProxy::options().variable("MIMALLOC_PURGE_DELAY", "0"), 64);
-}
-
-/// The process grows by less than one and a half times the limit for all clients.
-fn check_memory_limit(options: ProxyOptions, limit_mb: usize) {
-    // 60 clients request 20 MB each (1.2 GB in total) and read nothing. The limit per client is
-    // 32 MB, so that it is not reached first.
+    // 60 clients request 20 MB each (1.2 GB in total) and read nothing. The limit for all clients
+    // is 64 MB. The limit per client is 32 MB, so that it is not reached first.
     const CLIENTS: usize = 60;
-    let options = options
-        .config(&format!("proxy_max_offheap_size = \"{limit_mb}mb\""))
+    let options = KeywayProxy::options()
+        .config("proxy_max_offheap_size = \"64mb\"")
         .config("session_output_pause_bytes = \"32mb\"")
         .config("session_request_bytes_max = \"32mb\"")
         .config("session_bulk_bytes_max = \"16mb\"");
@@ -207,7 +196,7 @@ fn check_memory_limit(options: ProxyOptions, limit_mb: usize) {
         assert_eq!(other.text(&["PING"]), "+PONG\r\n");
     }
     let most = groups.proxy.memory_bytes("VmHWM") - idle;
-    assert!(most < limit_mb * MB * 3 / 2, "{most} bytes beyond idle");
+    assert!(most < (64 + 32) * MB, "{most} bytes beyond idle");
     drop(slow);
     assert_eq!(other.text(&["MSET", &keys[0], "a", &keys[1], "b"]), "+OK\r\n");
     assert_eq!(groups.client().text(&["MGET", &keys[0], &keys[1]]), "*2\r\n$1\r\na\r\n$1\r\nb\r\n");
