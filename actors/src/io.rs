@@ -1,6 +1,7 @@
 //! The buffers between sockets and the pure cores: bytes that were read, and bytes to write.
 
 pub(crate) mod local_queue;
+mod mappings;
 pub(crate) mod out_buffer;
 pub(crate) mod read_arena;
 pub(crate) mod spare_lists;
@@ -10,6 +11,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+pub(crate) use mappings::Mappings;
 pub(crate) use out_buffer::{COPY_BYTES_MAX, OutBuffer, WAITING_COPY_BYTES_MAX};
 pub(crate) use read_arena::ReadArena;
 pub(crate) use write_timer::{DelayId, WriteTimer};

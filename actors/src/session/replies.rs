@@ -8,6 +8,7 @@ use smallvec::smallvec;
 use super::entry::{compression, evalsha, holding, units};
 use super::{Phase, SessionActor, hot_keys, replica_link, tracking};
 use crate::client::window::{Settled, is_next_unchanged, take_largest_expanded};
+use crate::io::WAITING_COPY_BYTES_MAX;
 use crate::message::client_error::CloseReason;
 use crate::message::reply::{Piece, PipedReply, RepliesFailed, Reply, ReplyBatch};
 use crate::stats::slow_log::Stamps;
@@ -20,6 +21,9 @@ pub(super) fn take_all(session: &mut SessionActor) -> Result<bool, CloseReason> 
             Some(Reply::Batch(mut batch)) => {
                 if session.stages.sent_unit.is_some() {
                     units::take_reply(session, &mut batch);
+                }
+                if batch.data.len() > WAITING_COPY_BYTES_MAX {
+                    prepare_to_wait(session, &mut batch.data);
                 }
                 take_batch(session, &batch);
                 session.worker.io.spares.replies.put_from_batch(batch.replies);
@@ -118,6 +122,16 @@ fn take_batch(session: &mut SessionActor, batch: &ReplyBatch) {
     session.client.record.progress_ms.set(session.worker.clock.now_ms());
 }
 
+/// Moves large replies out of the allocator's memory if they will wait behind others.
+#[inline(never)]
+fn prepare_to_wait(session: &SessionActor, replies: &mut Bytes) {
+    if (session.out.is_stalled() || session.window.retained_bytes() > 0)
+        && let Some(copy) = session.worker.shared.buffered.copy_waiting(replies)
+    {
+        *replies = copy;
+    }
+}
+
 /// Sends the bytes of a pipe to the client if nothing has to be sent before them. The others are read into memory, so a slow
 /// client never keeps a pipe.
 fn take_piped(session: &mut SessionActor, piped: PipedReply) -> Result<(), CloseReason> {
@@ -126,9 +140,10 @@ fn take_piped(session: &mut SessionActor, piped: PipedReply) -> Result<(), Close
         && is_next_unchanged(&session.window, span.ticket)
         && session.stages.sent_script.is_none();
     let sent = if is_next { pipe.send(&session.io) } else { 0 };
-    let data =
+    let mut data =
         Bytes::from(session.worker.io.pipes.drain(pipe).map_err(|_| CloseReason::BrokenReply)?);
     if sent == 0 {
+        prepare_to_wait(session, &mut data);
         take_batch(session, &ReplyBatch { data, replies: smallvec![span], stamps });
         return Ok(());
     }

@@ -2,6 +2,10 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use bytes::Bytes;
+
+use crate::io::Mappings;
+
 /// The bytes that all clients together occupy in the proxy: requests and waiting replies. The limit
 /// is `proxy_max_offheap_size`.
 ///
@@ -11,6 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 pub struct BufferGauge {
     bytes: AtomicUsize,
     bytes_max: usize,
+    mappings: Mappings,
 }
 
 impl BufferGauge {
@@ -20,7 +25,7 @@ impl BufferGauge {
     /// A gauge with a limit in bytes.
     #[must_use]
     pub fn new(bytes_max: usize) -> Self {
-        Self { bytes: AtomicUsize::new(0), bytes_max }
+        Self { bytes: AtomicUsize::new(0), bytes_max, mappings: Mappings::default() }
     }
 
     /// The current value.
@@ -40,6 +45,12 @@ impl BufferGauge {
     #[must_use]
     pub fn is_over_because_of(&self, held: usize, clients: usize) -> bool {
         self.is_over() && held.saturating_mul(clients.max(1)) >= self.bytes_max
+    }
+
+    /// A copy of replies that have to wait, in memory that the process does not keep afterwards. `None` up to a sixteenth of
+    /// the limit, where the allocator's overhead does not matter, and if [`Mappings::copy`] refuses.
+    pub(crate) fn copy_waiting(&self, replies: &[u8]) -> Option<Bytes> {
+        (self.bytes() > self.bytes_max / 16).then(|| self.mappings.copy(replies))?
     }
 
     /// Changes a client's part from `before` to `after` bytes.

@@ -39,6 +39,15 @@ fn the_buffer_gauge_is_over_only_above_its_limit() {
 }
 
 #[test]
+fn waiting_replies_are_copied_only_above_a_sixteenth_of_the_limit() {
+    let (gauge, replies) = (BufferGauge::new(1600), vec![7; 100_000]);
+    gauge.change(0, 100);
+    assert!(gauge.copy_waiting(&replies).is_none());
+    gauge.change(100, 101);
+    assert!(gauge.copy_waiting(&replies).unwrap() == replies);
+}
+
+#[test]
 fn the_clock_changes_only_when_refreshed() {
     let clock = Clock::since(Instant::now());
     assert_eq!((clock.now_us(), clock.now_ms()), (0, 0));
