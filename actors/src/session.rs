@@ -57,6 +57,7 @@ mod suspension;
 mod tracking;
 mod transaction;
 
+use std::cell::Cell;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Waker;
@@ -78,6 +79,7 @@ use crate::message::client_error::{CloseReason, text};
 use crate::queries::Workers;
 use crate::router::RouterActor;
 use crate::subscribers::Subscribers;
+use crate::supervisor::sweep::MakeRoom;
 use crate::supervisor::{SessionEnded, SupervisorActor};
 use crate::worker::{BufferGauge, ClientSlot, Worker};
 use client_state::ClientState;
@@ -101,6 +103,8 @@ pub struct DrainSession;
 pub(crate) struct Links {
     pub(crate) router: Addr<RouterActor>,
     pub(crate) supervisor: Addr<SupervisorActor>,
+    /// Whether a [`MakeRoom`] is on its way to the supervisor.
+    pub(crate) needs_room: Cell<bool>,
     pub(crate) workers: Workers,
     pub(crate) subscribers: Rc<Subscribers>,
     pub(crate) logins: Rc<Logins>,
@@ -365,9 +369,23 @@ impl SessionActor {
             buffered.change(reported, held);
             let is_growing = held > reported;
             self.client.record.held_bytes.set(held);
-            if is_growing && buffered.is_over_because_of(held, self.worker.shared.clients()) {
-                return Err(CloseReason::BufferLimit);
+            if is_growing && buffered.is_over() {
+                return self.make_room(held);
             }
+        }
+        Ok(())
+    }
+
+    /// This client has grown to `held` bytes beyond the memory limit, so it is closed, or a larger one.
+    #[cold]
+    #[expect(clippy::disallowed_methods, reason = "BOUND: one message per worker at a time")]
+    fn make_room(&self, held: usize) -> Result<(), CloseReason> {
+        let shared = &self.worker.shared;
+        if shared.buffered.is_over_because_of(held, shared.clients()) {
+            return Err(CloseReason::BufferLimit);
+        }
+        if !self.links.needs_room.replace(true) {
+            self.links.supervisor.do_send(MakeRoom);
         }
         Ok(())
     }

@@ -6,6 +6,7 @@
 //! | `NewClient`    | ListenerActor | starts a session                                         |
 //! | `SubscriberArrived` | a task   | starts the session of a subscriber of another process    |
 //! | `SessionEnded` | SessionActor  | removes the session; the last one completes a drain      |
+//! | `MakeRoom`     | SessionActor  | closes the largest client at the memory limit            |
 //! | `ClientIdle`   | SessionActor  | keeps the client without a session: see `idle_clients`   |
 //! | `ClientActive` | the socket of an idle client | starts its next session                         |
 //! | `Ask`          | Workers       | runs a function of the caller on the worker's thread     |
@@ -19,9 +20,9 @@
 //! Bounds: `proxy_max_clients`, which the listener checks before it sends a client.
 
 pub(crate) mod idle_clients;
-mod sweep;
+pub(crate) mod sweep;
 
-use std::cell::{RefCell, RefMut};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -182,7 +183,9 @@ impl Actor for SupervisorActor {
         let subscribers = Subscribers::new(&self.worker);
         let logins =
             Logins::new(&self.worker, Servers::new(&self.worker, &router, ConnMode::own(0)));
-        self.links = Some(Rc::new(Links { router, supervisor, workers, subscribers, logins }));
+        let needs_room = Cell::new(false);
+        self.links =
+            Some(Rc::new(Links { router, supervisor, needs_room, workers, subscribers, logins }));
         ctx.run_interval(TICK, |supervisor, _| supervisor.tick());
     }
 }
@@ -360,6 +363,9 @@ impl SupervisorActor {
         }
         if self.ticks.is_multiple_of(TICKS_PER_SWEEP) {
             self.sweep();
+        } else {
+            // The clients that grow may belong to other workers.
+            self.make_room();
         }
     }
 

@@ -1,14 +1,25 @@
 //! The periodic check of all clients of a worker: time limits, idle sessions and memory.
 
+use actix::prelude::*;
+
 use super::idle_clients::{SUSPENDED_MAX, Suspend};
-use super::{Link, SupervisorActor};
+use super::{Client, Link, SupervisorActor};
+use crate::client::record::ClientRecord;
 use crate::message::client_error::CloseReason;
+
+/// A client below its share has grown beyond the memory limit. If all of these reached their share before a larger one is
+/// closed, the clients would hold twice the limit.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct MakeRoom;
 
 impl SupervisorActor {
     pub(super) fn sweep(&mut self) {
         self.close_overdue();
         self.suspend_idle();
-        self.close_largest();
+        if let Some(client) = self.largest_above_limit() {
+            self.close(client, CloseReason::BufferLimit);
+        }
     }
 
     /// Closes the clients that have exceeded a time limit.
@@ -47,13 +58,35 @@ impl SupervisorActor {
 
     /// Closes the client with the most bytes if all clients together exceed the limit. Sessions check
     /// the limit only while they grow, and the largest one may have stopped growing.
-    fn close_largest(&self) {
-        let shared = &self.worker.shared;
-        let largest = self.clients.values().max_by_key(|client| client.record.held_bytes.get());
-        if let Some(client) = largest
-            && shared.buffered.is_over_because_of(client.record.held_bytes.get(), shared.clients())
-        {
+    ///
+    /// A client that is being closed may wait for an element that a server has taken for it, so only a sweep closes it again.
+    pub(super) fn make_room(&self) {
+        let is_open =
+            |record: &ClientRecord| !record.is_closing.get() && record.lingering_ms.get().is_none();
+        if let Some(client) = self.largest_above_limit().filter(|it| is_open(&it.record)) {
             self.close(client, CloseReason::BufferLimit);
         }
+    }
+
+    /// The client with the most bytes, if the memory limit is exceeded and it has at least an equal share.
+    fn largest_above_limit(&self) -> Option<&Client> {
+        let shared = &self.worker.shared;
+        if !shared.buffered.is_over() {
+            return None;
+        }
+        let held = |client: &&Client| client.record.held_bytes.get();
+        let largest = self.clients.values().max_by_key(held);
+        largest.filter(|it| shared.buffered.is_over_because_of(held(it), shared.clients()))
+    }
+}
+
+impl Handler<MakeRoom> for SupervisorActor {
+    type Result = ();
+
+    fn handle(&mut self, _: MakeRoom, _ctx: &mut Self::Context) {
+        if let Some(links) = &self.links {
+            links.needs_room.set(false);
+        }
+        self.make_room();
     }
 }
