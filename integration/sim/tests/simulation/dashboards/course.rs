@@ -92,7 +92,8 @@ pub(crate) enum Defect {
     UnknownDatacenter,
     /// Primaries accept writes without replicas.
     NoMinReplicas,
-    /// Replicas confirm that they are parked, and still follow their primary.
+    /// Replicas confirm that they are parked, and still follow their primary. It does not disconnect them, which would
+    /// protect them, too.
     IgnoredParking,
     /// A replica that a fault has sent to another primary confirms each new role, and keeps its old one.
     IgnoredRepair,

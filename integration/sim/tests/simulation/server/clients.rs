@@ -1,6 +1,7 @@
 //! The command `CLIENT`.
 
 use super::{Cut, Server, Work};
+use crate::dashboards::Defect;
 use crate::wire::Reply;
 
 impl Server {
@@ -35,7 +36,9 @@ impl Server {
                 Reply::ok()
             }
             ("KILL", [_, kind]) if kind == "slave" => {
-                self.end_stream();
+                if !self.has_defect(Defect::IgnoredParking) {
+                    self.end_stream();
+                }
                 Reply::ok()
             }
             ("KILL", [_, _]) => {
