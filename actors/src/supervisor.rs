@@ -142,6 +142,8 @@ pub struct SupervisorActor {
     active_to: Option<Arc<Recipient<ClientActive>>>,
     /// The id at which the next search for idle clients begins.
     next_idle: u64,
+    /// Whether a client was closed for its memory since the last sweep.
+    has_made_room: Cell<bool>,
     ticks: u64,
     cpu: CpuMeter,
     is_draining: bool,
@@ -164,6 +166,7 @@ impl SupervisorActor {
             arriving: BTreeMap::new(),
             active_to: None,
             next_idle: 0,
+            has_made_room: Cell::new(false),
             ticks: 0,
             cpu: CpuMeter::default(),
             is_draining: false,

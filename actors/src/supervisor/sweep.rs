@@ -17,7 +17,9 @@ impl SupervisorActor {
     pub(super) fn sweep(&mut self) {
         self.close_overdue();
         self.suspend_idle();
-        if let Some(client) = self.largest_above_limit() {
+        if self.has_made_room.take() {
+            self.make_room();
+        } else if let Some(client) = self.largest_above_limit() {
             self.close(client, CloseReason::BufferLimit);
         }
     }
@@ -59,11 +61,13 @@ impl SupervisorActor {
     /// Closes the client with the most bytes if all clients together exceed the limit. Sessions check
     /// the limit only while they grow, and the largest one may have stopped growing.
     ///
-    /// A client that is being closed may wait for an element that a server has taken for it, so only a sweep closes it again.
+    /// A client that is being closed may wait for an element that a server has taken for it, so only a sweep closes it again,
+    /// and not the first one.
     pub(super) fn make_room(&self) {
         let is_open =
             |record: &ClientRecord| !record.is_closing.get() && record.lingering_ms.get().is_none();
         if let Some(client) = self.largest_above_limit().filter(|it| is_open(&it.record)) {
+            self.has_made_room.set(true);
             self.close(client, CloseReason::BufferLimit);
         }
     }
