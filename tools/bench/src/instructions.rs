@@ -13,7 +13,7 @@
 //!
 //! Hot keys have their own budget, per counted key. The share of the keys that is counted depends on the requests per second, and
 //! so on the machine: in callgrind, it is up to all of them. Their report has a budget, too. It runs once per second, so on a slow
-//! machine it would add more to each request.
+//! machine it would add more to each request. Its cost depends on the keys of that second, so it has its own run with fixed keys.
 
 #[cfg(test)]
 mod tests;
@@ -26,6 +26,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::client::Client;
+use crate::fills::timed;
 use crate::load::{self, Load};
 use crate::operations::{Operation, QUEUE, TRANSACTIONS};
 use crate::processes::Processes;
@@ -43,8 +45,17 @@ const BUDGETS: [(&str, u64, u64); 4] = [
     ("mget10-p16", 10_490, 755),
 ];
 
-/// The same per report of hot keys, on average over these workloads.
-const REPORT_BUDGET: u64 = 1_600_000;
+/// The same for the reports of hot keys in one second, in which [`REPORTED_KEYS`] new keys are read.
+const REPORT_BUDGET: u64 = 1_400_000;
+
+/// As many keys as a worker can report at once.
+const REPORTED_KEYS: u64 = 512;
+
+/// The seconds that are counted. The coldest keys are only removed in every second or third of them.
+const REPORT_SECONDS: u64 = 20;
+
+/// After this many reports, the proxy tracks as many keys as it can.
+const WARM_UP_REPORTS: u64 = 8;
 
 /// The same per operation. They vary more, because the number of requests that the proxy handles together does.
 const OPERATION_BUDGETS: [(Operation, u64); 2] = [(TRANSACTIONS, 20_000), (QUEUE, 33_200)];
@@ -89,13 +100,11 @@ pub(crate) fn measure(processes: &Processes, programs: &Programs) -> Result<(Str
                     |---|--:|--:|--:|--:|---|\n"
             .to_owned();
     let (mut are_met, mut without_rules) = (true, None);
-    let (mut reporting, mut reports) = (0, 0);
     for (name, budget, key_budget) in BUDGETS {
         let workload = WORKLOADS.iter().find(|workload| workload.name == name);
         let workload = workload.with_context(|| format!("there is no workload `{name}`"))?;
         let (used, counts) = count(&load, workload)?;
         let per_key = counts.hot_keys as f64 / counts.counted_keys as f64;
-        (reporting, reports) = (reporting + counts.reporting, reports + counts.reports);
         if name == RULES_BUDGET.0 {
             without_rules = Some((workload, used));
         }
@@ -119,10 +128,39 @@ pub(crate) fn measure(processes: &Processes, programs: &Programs) -> Result<(Str
         count(&Load { processes, programs, rig: &rig, seconds: 1, client: "" }, workload)?;
     let title = format!("{}, ten placement rules", workload.title);
     are_met &= add_row(&mut text, &title, used, plain * RULES_BUDGET.1)?;
-    ensure!(reports > 0, "found no call of `{REPORT_FUNCTION}`");
-    let used = reporting as f64 / reports as f64;
-    are_met &= add_row(&mut text, "one report of hot keys", used, REPORT_BUDGET as f64)?;
+    drop(rig);
+    let used = count_reports(processes, programs)?;
+    are_met &= add_row(&mut text, "reports of hot keys, per second", used, REPORT_BUDGET as f64)?;
     Ok((text, are_met))
+}
+
+/// Returns the instructions per second that report hot keys. It starts its own proxy, which has seen no other keys.
+fn count_reports(processes: &Processes, programs: &Programs) -> Result<f64> {
+    let rig = Rig::start_in_callgrind(processes, programs, "")?;
+    let mut client = Client::connect(rig.target(TargetKind::Keyway)?.addr)?;
+    (0..WARM_UP_REPORTS).try_for_each(|round| report_new_keys(&mut client, round))?;
+    let load = Load { processes, programs, rig: &rig, seconds: 1, client: "" };
+    let (_, counts) = count_in(&load, REPORT_SECONDS, || {
+        (0..REPORT_SECONDS).try_for_each(|second| {
+            let ((), time) = timed(|| report_new_keys(&mut client, WARM_UP_REPORTS + second))?;
+            // The first report of each second also ages the known keys.
+            processes.pause(Duration::from_secs(1).saturating_sub(time))
+        })
+    })?;
+    let (counted, sent) = (counts.counted_keys, REPORT_SECONDS * REPORTED_KEYS);
+    ensure!(counted == sent, "the proxy has counted {counted} of {sent} keys");
+    // The timer alone causes one call per second, and would leave out the reports that have keys.
+    ensure!(counts.reports > REPORT_SECONDS * 3 / 2, "found too few calls of `{REPORT_FUNCTION}`");
+    Ok(counts.reporting as f64 / REPORT_SECONDS as f64)
+}
+
+/// Causes one report with the keys of this round, whenever the timer of the proxy fires: it cannot divide a single request, and
+/// HOTKEYS reports what is left.
+fn report_new_keys(client: &mut Client, round: u64) -> Result<()> {
+    let keys = Vec::from_iter((0..REPORTED_KEYS).map(|number| format!("key:{round}:{number}")));
+    let read = Vec::from_iter(["EXISTS"].into_iter().chain(keys.iter().map(String::as_str)));
+    client.call(&read)?;
+    client.call(&["HOTKEYS", "RESET"]).map(drop)
 }
 
 /// Adds a row that has a single budget. Returns whether it is met.
