@@ -81,7 +81,7 @@ impl<'s> Filter<'s> {
     /// Whether the decision about a message requires [`Self::ask`] first.
     pub(super) fn must_ask(&self, message: &Message<'_>) -> bool {
         if !self.subscribers.worker.servers.is_cluster {
-            return self.replaced_in.is_some() && !self.is_replica();
+            return self.replaced_in().is_some() && !self.is_replica();
         }
         self.slot_of(message).is_some_and(|slot| {
             let view = self.view.as_ref().filter(|_| self.is_view_current);
@@ -141,15 +141,25 @@ impl<'s> Filter<'s> {
         {
             return is_shown;
         }
-        if let Some(succession) = self.replaced_in.as_ref().filter(|_| self.is_replica()) {
+        if let Some(succession) = self.replaced_in().filter(|_| self.is_replica()) {
             let successors = &succession.successors;
             let is_served =
                 |slot| successors.iter().any(|it| worker.servers.slot_owners.may_serve(it, slot));
-            return slot.is_none_or(is_served) && succession.is_first(Side::Old, encoded);
+            return slot.is_none_or(|slot| is_served(slot) || self.had_in_table(slot))
+                && succession.is_first(Side::Old, encoded);
         }
         let succession = self.link.successor_in.borrow().upgrade();
         slot.is_none_or(|slot| self.has_in_table(slot) || self.had_in_table(slot))
             && succession.is_none_or(|succession| succession.is_first(Side::New, encoded))
+    }
+
+    /// Set if the server may repeat the messages of a successor. It can do so before its reply to the PING after the update. But if
+    /// it has just replaced another server itself, the messages before that reply have to match those of the other server.
+    fn replaced_in(&self) -> Option<Rc<Succession>> {
+        self.replaced_in.clone().or_else(|| {
+            let latest = self.link.replaced_in.borrow().clone();
+            latest.filter(|_| self.link.successor_in.borrow().strong_count() == 0)
+        })
     }
 
     /// The server of an outdated connection has refused a write, and new connections no longer reach it.

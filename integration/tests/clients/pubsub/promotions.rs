@@ -61,6 +61,29 @@ fn messages_that_the_old_primary_repeats_arrive_once() {
 }
 
 #[test]
+fn no_message_is_repeated_if_the_old_primary_repeats_it_before_it_answers_the_proxy() {
+    let new = RedisServer::start();
+    let old = RedisServer::options().replica_of(&new).start();
+    old.wait_for_writes_of(&new);
+    let mut gate = Gate::before(old.addr());
+    let proxy = online_over(&old, KeywayProxy::options());
+    assign_all(&proxy, gate.addr());
+    let (mut subscriber, mut publisher) =
+        (subscribed(&proxy, &["SUBSCRIBE", "news"]), new.client());
+    gate.freeze();
+    assign_all(&proxy, new.addr());
+    wait_subscribed(&new);
+    publish_and_expect(&mut publisher, &mut subscriber, "0");
+    old.wait_for_writes_of(&new);
+    gate.pass();
+    for number in 0..500 {
+        publish_and_expect(&mut publisher, &mut subscriber, &number.to_string());
+    }
+    // Before the gate closes.
+    drop(proxy);
+}
+
+#[test]
 fn no_message_is_repeated_if_the_change_of_the_role_closes_the_question_about_it() {
     check_with_second_answer("$12\r\nrole:slave\r\n\r\n");
 }
