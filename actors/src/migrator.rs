@@ -216,6 +216,7 @@ impl Handler<Reply> for MigratorActor {
             | Reply::Monitor(_)
             | Reply::StillParked
             | Reply::Piped(_)
+            | Reply::Shared(_)
             | Reply::Mail
             | Reply::Resume => {}
         }

@@ -35,6 +35,7 @@ use crate::stats::slow_log::Stamps;
 use queue::Queue;
 pub(crate) use shared::Reader;
 use shared::Readers;
+pub use shared::SharedReply;
 
 /// A client that closes its connection sooner after a request, as `nc` does, never meant to wait for the reply.
 const GIVE_UP_MS_MIN: u64 = 50;
@@ -61,6 +62,8 @@ pub enum Reply {
     Batch(ReplyBatch),
     /// A large reply, or a piece of it, in a pipe. Only for sessions.
     Piped(PipedReply),
+    /// A large reply, or a piece of it, that other requests get, too. Only for sessions.
+    Shared(Box<SharedReply>),
     /// Requests that no backend has answered.
     Failed(RepliesFailed),
     /// Requests that the router has split, and how to merge the replies to their parts. Sent before

@@ -138,6 +138,7 @@ impl Handler<Reply> for Answers {
             | Reply::Monitor(_)
             | Reply::StillParked
             | Reply::Piped(_)
+            | Reply::Shared(_)
             | Reply::Mail
             | Reply::Resume => {}
         }

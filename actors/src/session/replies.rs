@@ -10,7 +10,7 @@ use super::{Phase, SessionActor, hot_keys, replica_link, tracking};
 use crate::client::window::{Settled, is_next_unchanged, take_largest_expanded};
 use crate::io::WAITING_COPY_BYTES_MAX;
 use crate::message::client_error::CloseReason;
-use crate::message::reply::{Piece, PipedReply, RepliesFailed, Reply, ReplyBatch};
+use crate::message::reply::{Piece, PipedReply, RepliesFailed, Reply, ReplyBatch, SharedReply};
 use crate::stats::slow_log::Stamps;
 
 /// Handles the messages that wait now. Returns whether the mailbox has to be read, or the reason to close the client.
@@ -53,6 +53,7 @@ fn take(session: &mut SessionActor, reply: Reply) -> Result<(), CloseReason> {
     match reply {
         Reply::Batch(batch) => take_batch(session, &batch),
         Reply::Piped(piped) => take_piped(session, piped)?,
+        Reply::Shared(shared) => take_shared(session, *shared),
         Reply::Failed(batch) => take_failures(session, batch)?,
         Reply::Split(merges) => {
             for (ticket, merge) in merges {
@@ -122,14 +123,32 @@ fn take_batch(session: &mut SessionActor, batch: &ReplyBatch) {
     session.client.record.progress_ms.set(session.worker.clock.now_ms());
 }
 
+/// Whether new replies will wait behind others.
+fn must_wait(session: &SessionActor) -> bool {
+    session.out.is_stalled() || session.window.retained_bytes() > 0
+}
+
 /// Moves large replies out of the allocator's memory if they will wait behind others.
 #[inline(never)]
 fn prepare_to_wait(session: &SessionActor, replies: &mut Bytes) {
-    if (session.out.is_stalled() || session.window.retained_bytes() > 0)
+    if must_wait(session)
         && let Some(copy) = session.worker.shared.buffered.copy_waiting(replies)
     {
         *replies = copy;
     }
+}
+
+/// Takes the reply to a merged read. A copy for each reader would multiply its memory.
+fn take_shared(session: &mut SessionActor, shared: SharedReply) {
+    let SharedReply { mut batch, waiting } = shared;
+    if must_wait(session) {
+        let prepared = waiting.get_or_init(|| {
+            prepare_to_wait(session, &mut batch.data);
+            batch.data.clone()
+        });
+        batch.data = prepared.clone();
+    }
+    take_batch(session, &batch);
 }
 
 /// Sends the bytes of a pipe to the client if nothing has to be sent before them. The others are read into memory, so a slow

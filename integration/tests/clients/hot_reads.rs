@@ -167,3 +167,42 @@ fn the_primary_answers_each_reader_of_a_dead_replica() {
         assert_eq!(client.read_replies(2), b"$1\r\n1\r\n$1\r\n1\r\n");
     }
 }
+
+#[test]
+fn large_replies_that_wait_share_their_memory() {
+    const VALUE_BYTES: usize = 200_000;
+    let options = KeywayProxy::options()
+        .config("proxy_max_offheap_size = '256mb'")
+        .config("session_request_bytes_max = '32mb'")
+        .config("session_bulk_bytes_max = '16mb'")
+        .config("session_output_pause_bytes = '32mb'");
+    let mut groups = TwoGroups::with(options.workers(1));
+    let (hot, frozen) = (Group::One.key("hot"), Group::Two.key("key"));
+    let mut clients = [(); 16].map(|()| groups.client());
+    heat(&groups.proxy, &["GET", &hot]);
+    let value = String::from_iter(('a'..='z').cycle().take(VALUE_BYTES));
+    clients[0].text(&["SET", &hot, &value]);
+    for client in &mut clients {
+        // The proxy learns the size of the replies, which allows many requests in flight.
+        client.command(&["GET", &frozen]);
+        client.command(&["GET", &hot]);
+    }
+    groups.two.freeze();
+    let (idle, total) = (groups.proxy.memory_bytes("VmRSS"), clients.len() * READS * VALUE_BYTES);
+    for client in &mut clients {
+        client.send([encode(&["GET", &frozen]), encode(&["GET", &hot]).repeat(READS)].concat());
+    }
+    wait_until("the replies wait", DEADLINE, || {
+        let stats = groups.proxy.admin().get("/keyway/stats").json();
+        let bytes = stats["buffered_bytes"].as_u64().unwrap();
+        (bytes >= total as u64 / 10 * 9).then_some(()).ok_or(bytes)
+    });
+    let held = groups.proxy.memory_bytes("VmRSS").saturating_sub(idle);
+    groups.two.thaw();
+    assert!(held < total / 2, "{total} bytes of replies hold {held} bytes");
+    let expected = format!("${VALUE_BYTES}\r\n{value}\r\n");
+    for client in &mut clients {
+        assert_eq!(client.read_reply(), b"$-1\r\n");
+        assert!((0..READS).all(|_| client.read_reply() == expected.as_bytes()));
+    }
+}

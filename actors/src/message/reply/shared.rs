@@ -3,8 +3,21 @@
 //! The readers are fixed when the read is sent. Each gets the same bytes under its own ticket, in its own queue. So a client
 //! that reads slowly delays no other one.
 
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+
 use super::{RepliesFailed, Reply, ReplyBatch, ReplySpan, ReplyTo};
+use crate::io::WAITING_COPY_BYTES_MAX;
 use crate::message::request::ForwardRequest;
+
+/// A large reply for one of its readers.
+#[derive(Debug)]
+pub struct SharedReply {
+    pub(crate) batch: ReplyBatch,
+    /// The bytes for all readers at which the reply has to wait. The first one may copy them (`io/mappings.rs`).
+    pub(crate) waiting: Arc<OnceLock<Bytes>>,
+}
 
 /// One of the equal requests.
 #[derive(Debug)]
@@ -38,22 +51,27 @@ impl Readers {
         reason = "the inlined caller needs no code to drop it"
     )]
     pub(super) fn send(&self, reply: Reply) {
-        self.all.iter().for_each(|reader| reader.send(&reply));
+        let is_large = matches!(&reply, Reply::Batch(it) if it.data.len() > WAITING_COPY_BYTES_MAX);
+        let waiting = is_large.then(Arc::default);
+        self.all.iter().for_each(|reader| reader.send(&reply, waiting.as_ref()));
         #[cfg(feature = "sim")]
         if let Ok(late) = self.late.lock() {
-            late.iter().for_each(|reader| reader.send(&reply));
+            late.iter().for_each(|reader| reader.send(&reply, waiting.as_ref()));
         }
     }
 }
 
 impl Reader {
-    fn send(&self, reply: &Reply) {
+    fn send(&self, reply: &Reply, waiting: Option<&Arc<OnceLock<Bytes>>>) {
         let ForwardRequest { ticket, part, .. } = self.request;
         match reply {
             Reply::Batch(ReplyBatch { data, replies, stamps }) => {
                 let own = replies.iter().map(|span| ReplySpan { ticket, part, ..*span }).collect();
                 let batch = ReplyBatch { data: data.clone(), replies: own, stamps: *stamps };
-                self.reply_to.send(Reply::Batch(batch));
+                self.reply_to.send(match waiting.filter(|_| self.reply_to.is_session()).cloned() {
+                    Some(waiting) => Reply::Shared(Box::new(SharedReply { batch, waiting })),
+                    None => Reply::Batch(batch),
+                });
             }
             Reply::Failed(RepliesFailed { failed, text, stamps }) => {
                 let failed = failed.iter().map(|(.., failure)| (ticket, part, *failure)).collect();
