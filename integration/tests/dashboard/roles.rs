@@ -36,8 +36,10 @@ fn promote_replica(group: &Group<'_>) {
     group.wait_healthy();
 }
 
-/// Saves a primary, and keeps it from sending more to its replica: after a PING, the snapshot would be behind.
+/// Saves a primary, and keeps it from sending more to its replica, or the snapshot would be behind.
 fn pause_and_save(group: &Group<'_>, primary: usize) {
+    // A paused primary still sends PING to its replicas.
+    group.send(primary, "CONFIG SET repl-ping-replica-period 3600");
     assert_eq!(
         group.servers[primary].client().text(&["CLIENT", "PAUSE", "60000", "WRITE"]),
         "+OK\r\n"
