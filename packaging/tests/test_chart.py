@@ -167,13 +167,27 @@ class Release(Case):
         self.cluster.kubectl("delete", "statefulset", "keyway-dashboard", "--cascade=foreground")
         self.cluster.upgrade(VALUES | {"highAvailability": True}, "--no-hooks")
         wait_until("the new dashboards have an empty store", lambda: self.cluster.product()["groups"] == [])
-        self.cluster.admin("restore", "-", input=backup)
+        self.restore(backup)
         self.wait_healthy(2)
         self.assertEqual(primaries(), before)
         self.cluster.upgrade(VALUES | {"highAvailability": True})
         self.assertEqual(self.wait_healthy(2)["warnings"], [])
         self.assertEqual([error for error in self.writer.errors if type(error) is not redis.ConnectionError], [])
         self.check_end()
+
+    def restore(self, backup):
+        """Repeats the restore only if it meets the change of the leader, as the manual says."""
+
+        def attempt():
+            try:
+                self.cluster.admin("restore", "-", input=backup)
+            except AssertionError as error:
+                if "try again" in str(error) or "has stopped leading" in str(error):
+                    raise
+                raise RuntimeError("the restore has failed") from error
+            return True
+
+        wait_until("a leader accepts the restore", attempt)
 
     def check_eviction_waits_for_the_replica(self):
         primary, replica = (one["addr"].split(".")[0] for one in self.cluster.product()["groups"][0]["servers"])
