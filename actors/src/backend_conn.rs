@@ -15,7 +15,8 @@
 //!
 //! Supervision: the router starts it on first use; it runs as long as its worker. When the
 //! connection is lost, requests that were written fail, except reads of a replica, which are sent to
-//! the primary. Requests that were not written are sent on the next connection. A connection that may lead to a
+//! the primary. Requests that were not written are sent on the next connection. If a lost primary has a successor, these
+//! and its reads return to the router instead ([`returning`]). A connection that may lead to a
 //! former primary (`backend_conn/demotions.rs`) finishes its requests in flight and is replaced; new ones wait.
 //!
 //! Bounds: `backend_max_pipeline` requests in flight, `backend_waiting_bytes_max` unwritten bytes,
@@ -34,6 +35,7 @@ pub(crate) mod connect;
 mod conversion;
 mod deadlines;
 pub(crate) mod demotions;
+pub(crate) mod effects;
 mod failing;
 pub(crate) mod fence;
 pub(crate) mod gate;
@@ -41,15 +43,17 @@ mod in_flight;
 mod loss;
 mod merging;
 mod misses;
+mod outage;
 mod redirection;
 mod refused;
 mod replies;
+mod returning;
 mod scripts;
 mod status;
 mod tracking;
 mod units;
 mod waiting;
-pub(crate) mod writes;
+mod writes;
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -67,6 +71,7 @@ pub(crate) use crate::message::request::Before;
 pub use crate::message::request::{ForwardBatch, ForwardRequest};
 pub(crate) use failing::RetryBatch;
 pub use gate::probes::{probe_groups, stalled_replica};
+pub(crate) use outage::SILENCE_MS;
 pub use redirection::Redirection;
 pub(crate) use redirection::{ASKING, Elsewhere, Refusal, ScriptError, exists_request};
 pub(crate) use refused::Overtaken;
@@ -89,6 +94,7 @@ use fence::FenceToken;
 use in_flight::{InFlight, Run};
 use loss::Loss;
 use merging::HotReads;
+use outage::Successor;
 use redirection::{prepare_repeated, uses_transactions};
 use refused::Refused;
 use replies::ReplyReader;
@@ -107,8 +113,8 @@ const UNRESPONSIVE_MS: u64 = 5000;
 #[rtype(result = "()")]
 pub(crate) struct PutFence(pub(crate) FenceToken);
 
-/// Closes the connection. Requests in flight fail, except reads of a replica, which are sent to the
-/// primary. There are none if the slots of the backend were fenced before.
+/// Closes the connection. Requests in flight fail, except reads that another server can
+/// answer. There are none if the slots of the backend were fenced before.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct CloseConn;
@@ -161,6 +167,9 @@ pub struct BackendConnActor {
     primary_changes: u64,
     /// The connection is replaced as soon as it has no requests in flight.
     is_outdated: bool,
+    /// The router has closed it.
+    is_closed: bool,
+    successor: Successor,
     /// `backend_max_pipeline`, or 0 while the connection is outdated.
     requests_max: usize,
     /// When the connection was established.
@@ -211,6 +220,8 @@ impl BackendConnActor {
             attempted: Instant::now(),
             primary_changes: 0,
             is_outdated: false,
+            is_closed: false,
+            successor: Successor::default(),
             connected_ms: 0,
             last_io_ms: 0,
         }
@@ -222,6 +233,7 @@ impl Actor for BackendConnActor {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.me = Some(ctx.address());
+        self.update_successor();
         // The first attempt. The initial state is `Connecting`.
         let _ = self.backoff.next_delay_after_first();
         self.connect(ctx);
@@ -276,6 +288,7 @@ impl Handler<CloseConn> for BackendConnActor {
     fn handle(&mut self, _: CloseConn, ctx: &mut Self::Context) {
         take_batches(self);
         merging::send_all(self);
+        self.is_closed = true;
         self.worker.servers.scripts.forget(self.id);
         self.worker.servers.units.forget(self.id, self.worker.clock.now_ms());
         tracking::end_tracking(self);
@@ -310,6 +323,7 @@ impl Handler<Tick> for BackendConnActor {
             let credentials = self.worker.settings.credentials_of(addr);
             busy_servers::check(&self.worker.shared.busy_servers, addr, credentials, now_ms);
         }
+        self.check_silence(late_ms);
         let is_unresponsive = late_ms >= UNRESPONSIVE_MS;
         self.status.is_unresponsive.set(is_unresponsive);
         if is_unresponsive {
@@ -434,8 +448,9 @@ impl BackendConnActor {
         self.expect_shapes(&batch);
         let now_us = self.worker.clock.now_us();
         let is_replica = self.status.target.role == BackendRole::Replica;
-        let may_be_rerouted =
-            (is_replica || self.worker.servers.is_cluster) && batch.may_be_rerouted();
+        let has_other_server =
+            is_replica || self.worker.servers.is_cluster || self.successor.keeps_requests;
+        let may_be_rerouted = has_other_server && batch.may_be_rerouted();
         let reply_bytes = batch.reply_bytes(self.worker.servers.first_replies.bytes());
         let mut run = Run::new(Some(batch.reply_to), batch.requests, now_us);
         run.reply_bytes = reply_bytes;

@@ -92,6 +92,8 @@ pub struct ProxyOverview {
     pub parked_bytes: u64,
     /// Held requests that were not sent because their clients had given up.
     pub abandoned_requests_total: u64,
+    /// Reads that were sent again because their primary was lost.
+    pub reads_repeated_total: u64,
     /// Memory of the process in bytes.
     pub resident_bytes: u64,
     /// Requests per command since the start.
@@ -318,6 +320,7 @@ fn overview(shared: &Shared, answers: Vec<Vec<BackendStatus>>) -> ProxyOverview 
         client_bytes_out_total: shared.sum(|counters| counters.client_bytes_out.value()),
         buffered_bytes: shared.buffered.bytes(),
         abandoned_requests_total: shared.sum(|counters| counters.abandoned_requests_total.value()),
+        reads_repeated_total: shared.sum(|counters| counters.reads_repeated_total.value()),
         requests_parked: shared.sum(|counters| counters.requests_parked.value()),
         parked_bytes: shared.sum(|counters| counters.parked_bytes.value()),
         resident_bytes: Usage::now().unwrap_or_default().vm_rss,

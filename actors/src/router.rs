@@ -7,7 +7,7 @@
 //! The router opens connections on first use: one per backend, role, database and protocol version, and
 //! another one for sessions with large replies (`expected_reply`). Requests of a slot that is held,
 //! because it is locked or its assignment changes, are parked and sent later in the same order, as are those
-//! for a lost primary (`outages`). Requests of a migrating slot go to the migrator, which returns them when their keys have arrived at the target.
+//! for a lost or silent primary (`outages`, `returned`). Requests of a migrating slot go to the migrator, which returns them when their keys have arrived at the target.
 //!
 //! | message        | from            | effect                                                     |
 //! |----------------|-----------------|------------------------------------------------------------|
@@ -23,6 +23,7 @@
 //! | `QueryTable`   | SessionActor    | returns the slot table, for SLOTSMAPPING                   |
 //! | `QueryServers` | SessionActor    | returns the servers that have slots                        |
 //! | `ReserveSlots` | SessionActor    | keeps the server of slots for a connection of one client  |
+//! | `QueryHold`    | SessionActor    | returns how long such a connection may wait for a successor |
 //! | `QueryBackends`| Workers         | returns the state of all connections                       |
 //! | `Tick`         | SupervisorActor | passed on to every connection                              |
 //!
@@ -43,13 +44,14 @@ mod holding;
 mod incoming;
 mod migrating;
 pub(crate) mod named;
-mod outages;
+pub(crate) mod outages;
 mod own_writes;
 mod parking;
 mod placement;
 mod redirect;
 pub(crate) mod reservations;
 mod retry;
+mod returned;
 mod routes;
 pub(crate) mod server_list;
 mod slot_load;
@@ -121,6 +123,8 @@ pub struct RouterActor {
     backends: Backends,
     parking: Parking<ReplyTo>,
     outages: Outages,
+    /// Connections have returned requests since the parked ones were last routed.
+    has_returned_requests: bool,
     /// The round in progress, which holds slots.
     filling: Option<Filling>,
     /// Requests on connections of single clients.
@@ -169,6 +173,7 @@ impl RouterActor {
             backends,
             parking: Parking::new(limits),
             outages: Outages::default(),
+            has_returned_requests: false,
             filling: None,
             reservations: Reservations::default(),
             redirected: Redirected::default(),
@@ -253,8 +258,11 @@ impl Handler<Tick> for RouterActor {
         }
         self.load.tick();
         self.check_lease();
-        if self.outages.is_holding() {
+        if self.outages.awaits_any_successor() {
             self.update_outages();
+        }
+        if self.has_returned_requests {
+            self.release();
         }
         self.end_wait_for_rules();
         self.fail_expired();
@@ -292,9 +300,9 @@ impl RouterActor {
         let route = self.route_of(&request);
         if self.outages.is_holding()
             && !matches!(route, SlotRoute::Offline)
-            && let Some(stage) = self.outage_for(batch, &request)
+            && self.waits_for_outage(batch, &request)
         {
-            return self.hold_request(batch, request, stage);
+            return self.hold_request(batch, request);
         }
         match route {
             SlotRoute::Offline if self.worker.waits_for_rules() => {

@@ -52,6 +52,7 @@ pub(crate) use crate::message::request_keys::RequestKeys;
 use crate::message::route_batch::{RouteBatch, RouteRequest};
 use crate::router::RouterActor;
 use crate::router::named::AskBackend;
+use crate::router::outages::QueryHold;
 use crate::router::reservations::ReserveSlots;
 use crate::router::server_list::QueryServers;
 use crate::worker::Worker;
@@ -66,7 +67,7 @@ pub(crate) use crate::server_state::slot_owners::ServerList;
 /// The pause before the router is asked again for a slot that is held.
 const HELD_PAUSE: Duration = Duration::from_millis(5);
 
-/// How long to wait for a slot that is held, for example while it gets another server.
+/// How long to wait for a slot that is held, for example while it gets another server. `failover_hold` is added to it.
 const HELD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pause before a request that a node of a Redis Cluster has refused is sent again.
@@ -423,6 +424,11 @@ impl Servers {
         DedicatedConn::open(&self.worker, reservation, self.mode()).await
     }
 
+    /// How long a request may wait for the successor of a primary that it cannot reach.
+    pub(crate) async fn remaining_hold(&self, primary: &BackendAddr) -> Duration {
+        self.router.send(QueryHold(primary.clone())).await.unwrap_or_default()
+    }
+
     /// Asks the router until the slots are not held any more.
     async fn until_not_held<M, T>(&self, message: impl Fn() -> M) -> Result<T, RequestFailure>
     where
@@ -430,18 +436,21 @@ impl Servers {
         T: Send + 'static,
         RouterActor: actix::Handler<M>,
     {
-        let deadline = Instant::now() + HELD_TIMEOUT;
+        let mut deadline = None;
         loop {
             match self.router.send(message()).await {
-                Ok(Err(RequestFailure::SlotHeld))
-                    if Instant::now() < deadline || self.worker.waits_for_rules() =>
-                {
-                    sleep(HELD_PAUSE).await;
-                }
-                Ok(Err(RequestFailure::SlotHeld)) => return Err(RequestFailure::HeldTooLong),
+                Ok(Err(RequestFailure::SlotHeld)) => {}
                 Ok(answer) => return answer,
                 Err(_) => return Err(RequestFailure::ProxyTimeout),
             }
+            let deadline = *deadline.get_or_insert_with(|| {
+                let hold_ms = self.worker.shared.expected_primaries.longest_hold_ms();
+                Instant::now() + HELD_TIMEOUT + Duration::from_millis(hold_ms)
+            });
+            if Instant::now() >= deadline && !self.worker.waits_for_rules() {
+                return Err(RequestFailure::HeldTooLong);
+            }
+            sleep(HELD_PAUSE).await;
         }
     }
 }

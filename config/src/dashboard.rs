@@ -107,8 +107,9 @@ settings! {
     /// `on`: a process that has ended is replaced, or leaves the in-sync set, without that time, if
     /// waiting would save no write. `auto`: the same, unless `failover_after` is above 5 seconds. `off`.
     failover_early: EarlyFailover = EarlyFailover::Auto;
-    /// How long proxies hold new requests for a primary that they have lost, if a replica can take
-    /// over. At most 10 seconds. 0: such requests fail at once, which suits a cache.
+    /// How long proxies hold new requests for a primary that is lost or silent, if a replica can take
+    /// over. At most 30 seconds; 12 cover the loss of a machine. 0: nothing is held or repeated, which
+    /// suits a cache.
     failover_hold: Period = Duration::from_secs(1);
     /// Minimum time between two automatic failovers of a group. With durable writes, a group may have
     /// three within this time.
@@ -217,7 +218,7 @@ impl Table for DashboardConfig {
         let is_hasty = self.failover_after < FAILOVER_AFTER_MIN;
         findings.require(!is_hasty, "failover_after", || "must be at least 2s".to_owned());
         let is_bounded = self.failover_hold <= FAILOVER_HOLD_MAX;
-        findings.require(is_bounded, "failover_hold", || "must be at most 10s".to_owned());
+        findings.require(is_bounded, "failover_hold", || "must be at most 30s".to_owned());
         for (key, value) in [
             ("migration_parallel_slots", self.migration_parallel_slots),
             ("migration_parallel_groups", self.migration_parallel_groups),
@@ -264,5 +265,5 @@ const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 /// A server may not answer for a moment, for example while it forks.
 const FAILOVER_AFTER_MIN: Duration = Duration::from_secs(2);
 
-/// Transactions and blocking commands wait no longer for a slot.
-const FAILOVER_HOLD_MAX: Duration = Duration::from_secs(10);
+/// With the default `backend_recv_timeout`, no request waits longer for its server either.
+const FAILOVER_HOLD_MAX: Duration = Duration::from_secs(30);

@@ -237,6 +237,7 @@ fn slot_states(text: &mut Exposition, view: &View) {
     text.single(&table::FILLS, view.fills);
     text.single(&table::PARKED, view.overview.requests_parked);
     text.single(&table::ABANDONED_REQUESTS, view.overview.abandoned_requests_total);
+    text.single(&table::READS_REPEATED, view.overview.reads_repeated_total);
     text.single(&table::PARKED_BYTES, view.overview.parked_bytes);
 }
 

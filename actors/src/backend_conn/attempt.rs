@@ -80,6 +80,7 @@ impl Handler<ConnectFinished> for BackendConnActor {
                 self.status.is_password_refused.set(false);
                 self.connected_ms = self.worker.clock.now_ms();
                 self.last_io_ms = self.connected_ms;
+                self.status.read_ms.set(self.connected_ms);
                 self.io = Some(connected.io);
                 tracking::begin_tracking(self, connected.messages, ctx);
             }
@@ -97,10 +98,8 @@ impl Handler<ConnectFinished> for BackendConnActor {
                 if has_ended && target.role == BackendRole::Primary {
                     self.worker.shared.primary_losses.note();
                 }
-                // A server that answers with an error has no outage. Other failures neither begin nor end one.
-                let is_out = self.status.hold_end_ms.get().is_some();
-                let has_answered = matches!(failure, ClientError::Refused { .. });
-                self.note_outage(has_ended || (is_out && !has_answered));
+                // A server that answers with an error has no outage.
+                self.note_outage(!matches!(failure, ClientError::Refused { .. }));
                 suspect_slots(&self.worker);
                 self.schedule_attempt(ctx);
             }

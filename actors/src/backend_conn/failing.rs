@@ -1,7 +1,7 @@
 //! A lost connection, and the requests that the backend does not answer: they fail, or are sent to the primary.
 //!
 //! Reads of a replica go back to the router, which sends them to the primary. They fail only if the
-//! client has named this replica.
+//! client has named this replica. `returning.rs` decides about the requests of a primary that has a successor.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use actix::prelude::*;
 use slog::{debug, warn};
 use smallvec::SmallVec;
 
-use super::merging::separated;
+use super::merging::{send_all, separated};
 use super::redirection::{Elsewhere, note_executed, report_answered};
 use super::tracking::end_tracking;
 use super::waiting::Waiter;
@@ -68,27 +68,19 @@ impl BackendConnActor {
             self.note_outage(true);
         }
         self.fail_written(loss.to_failure());
-        self.schedule_attempt(ctx);
-    }
-
-    /// Tells the router whether the process of a primary may have ended. An outage keeps its first deadline.
-    pub(super) fn note_outage(&self, is_out: bool) {
-        let (worker, status) = (&self.worker, &self.status);
-        let old = status.hold_end_ms.get();
-        if status.target.role != BackendRole::Primary || (old.is_none() && !is_out) {
-            return;
+        if self.returns_requests() {
+            // ORDER: on the next connection, they would overtake the reads that were just returned.
+            send_all(self);
+            self.fail_everything();
         }
-        let hold_ms = worker.shared.expected_primaries.hold_ms_of(&status.target.addr);
-        status.hold_end_ms.set(is_out.then(|| old.unwrap_or(worker.clock.now_ms() + hold_ms)));
-        worker.servers.has_outage_news.set(true);
-        worker.io.batches.wake();
+        self.schedule_attempt(ctx);
     }
 
     /// Connects at once after the first loss, and with each tick while requests are held. Otherwise they are refused until the next
     /// attempt.
     pub(super) fn schedule_attempt(&mut self, ctx: &Context<Self>) {
         let now_ms = self.worker.clock.now_ms();
-        let is_held = self.status.hold_end_ms.get().is_some_and(|end_ms| now_ms < end_ms);
+        let is_held = self.status.is_within_hold(now_ms);
         let delay = match is_held && !self.status.is_ready() {
             true => Some(Duration::ZERO),
             false => self.backoff.next_delay_after_first(),
@@ -112,13 +104,16 @@ impl BackendConnActor {
         if let Some(conversion) = &mut self.conversion {
             conversion.keep_last(self.in_flight.len());
         }
+        if self.returns_requests() {
+            return self.return_written(&failed, is_front_begun);
+        }
         for (position, run) in failed.into_iter().enumerate() {
             note_executed(self, &run, run.unanswered());
             self.fail_run(run, failure, position == 0 && is_front_begun);
         }
     }
 
-    /// Fails all requests that were not written: the backend is down.
+    /// Fails or returns all requests that were not written: the backend is down.
     pub(super) fn fail_everything(&mut self) {
         self.out.clear();
         if let Some(conversion) = &mut self.conversion {
@@ -126,7 +121,11 @@ impl BackendConnActor {
         }
         for mut run in self.in_flight.fail_all() {
             run.written_us = self.worker.clock.now_us();
-            self.fail_run(run, RequestFailure::BackendDown, false);
+            if self.returns_requests() {
+                self.return_unwritten(run);
+            } else {
+                self.fail_run(run, RequestFailure::BackendDown, false);
+            }
         }
         while let Some(waiter) = self.waiting.pop_admitted(|_| true) {
             if let Waiter::Batch(batch) = waiter {
@@ -166,10 +165,15 @@ impl BackendConnActor {
         );
     }
 
-    /// Refuses a batch that was not sent, or sends reads of a replica to the primary.
+    /// Refuses a batch that was not sent, unless another server can execute it.
     pub(super) fn refuse(&self, batch: ForwardBatch, failure: RequestFailure) {
         if self.status.target.role == BackendRole::Replica && batch.may_be_rerouted() {
             self.retry(batch, Elsewhere::Primary);
+        } else if failure == RequestFailure::BackendDown
+            && self.returns_requests()
+            && batch.may_be_rerouted()
+        {
+            self.return_batch(batch);
         } else {
             let unsent = Stamps::unsent(self.worker.clock.now_us());
             let stamps = Stamps { backend: Some(self.id), ..unsent };

@@ -361,7 +361,9 @@ impl BackendConnActor {
 /// Records that the server has sent something.
 fn note_input(conn: &mut BackendConnActor) {
     conn.last_io_ms = conn.worker.clock.now_ms();
+    conn.status.read_ms.set(conn.last_io_ms);
     if conn.status.is_late.replace(false) {
+        conn.end_silence();
         conn.worker.shared.busy_servers.clear(&conn.status.target.addr);
     }
 }

@@ -137,6 +137,10 @@ pub(crate) struct ConnStatus {
     pub(super) is_late: Cell<bool>,
     /// Set while it has lost its primary: until when new requests may wait for that (`router/outages.rs`).
     pub(crate) hold_end_ms: Cell<Option<u64>>,
+    /// A primary with a successor has left a request unanswered for a second.
+    pub(crate) is_silent: Cell<bool>,
+    /// When the server has last sent something on this connection.
+    pub(crate) read_ms: Cell<u64>,
     pub(super) requests_in_flight: Cell<usize>,
     pub(super) requests_waiting: Cell<usize>,
     pub(super) replies_total: Cell<u64>,
@@ -162,6 +166,8 @@ impl ConnStatus {
             is_demoted: Cell::default(),
             is_late: Cell::default(),
             hold_end_ms: Cell::default(),
+            is_silent: Cell::default(),
+            read_ms: Cell::default(),
             requests_in_flight: Cell::default(),
             requests_waiting: Cell::default(),
             replies_total: Cell::default(),
@@ -185,6 +191,11 @@ impl ConnStatus {
     #[inline]
     pub(crate) fn is_lease_over(&self, now_us: u64) -> bool {
         self.lease.as_ref().is_some_and(|lease| lease.is_over(now_us))
+    }
+
+    /// Whether it has lost its primary so recently that requests may wait for a successor.
+    pub(crate) fn is_within_hold(&self, now_ms: u64) -> bool {
+        self.hold_end_ms.get().is_some_and(|end_ms| now_ms < end_ms)
     }
 
     pub(crate) fn state(&self) -> ConnState {

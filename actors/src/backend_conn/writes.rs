@@ -7,40 +7,18 @@
 use std::cell::{Cell, RefCell};
 
 use bytes::Bytes;
-use command::Args;
-use resp::request::{Framed, RequestFramer};
 
+use super::effects::may_write;
 use super::{BackendConnActor, BackendRole, ForwardBatch, ForwardRequest, Run, gate};
 use crate::message::client_error::RequestFailure;
 use crate::message::reply::{Piece, Reply, ReplyBatch, ReplyTo};
 use crate::stats::slow_log::Stamps;
-use crate::worker::Worker;
 
 /// Replies to the front run, of which the last one is incomplete.
 #[derive(Default)]
 pub(super) struct Pieces {
     batches: RefCell<Vec<ReplyBatch>>,
     bytes: Cell<usize>,
-}
-
-/// Whether any of these encoded requests may change data.
-pub(crate) fn may_write(worker: &Worker, mut frame: &[u8]) -> bool {
-    if frame.starts_with(b"*2\r\n$3\r\nGET\r\n") {
-        return false;
-    }
-    let (mut framer, mut spans) =
-        (RequestFramer::new(worker.settings.request_limits()), worker.io.spans.take());
-    while let Ok(Framed::Request { len }) = framer.next(frame, &mut spans) {
-        let args = Args::new(frame, &spans);
-        // The proxy sends this invalid digest before it unblocks a client.
-        let is_own = args.get(0) == Some(b"EVALSHA") && args.get(1) == Some(b"0");
-        if !is_own && worker.commands.effect(&args).is_write() {
-            break;
-        }
-        frame = frame.get(len..).unwrap_or_default();
-    }
-    worker.io.spans.replace(spans);
-    !frame.is_empty()
 }
 
 impl BackendConnActor {

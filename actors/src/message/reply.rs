@@ -267,6 +267,11 @@ impl ReplyTo {
         has_given_up
     }
 
+    /// Whether the client watches keys, or waits for the EXEC that ends this.
+    pub(crate) fn is_watching(&self) -> bool {
+        matches!(&*self.0, Port::Queue(queue) if queue.is_watching.load(Ordering::Relaxed))
+    }
+
     /// Distinguishes senders, as long as a clone of this exists.
     pub(crate) fn id(&self) -> usize {
         Arc::as_ptr(&self.0).addr()
@@ -307,6 +312,13 @@ impl ReplyReceiver {
         if let Some(queue) = self.queue().filter(|_| now_ms >= read_ms + GIVE_UP_MS_MIN) {
             // Only the first sight of the end tells its time.
             let _ = queue.left_ms.compare_exchange(0, now_ms, Ordering::Relaxed, Ordering::Relaxed);
+        }
+    }
+
+    /// Sets the result of [`ReplyTo::is_watching`].
+    pub(crate) fn set_watching(&self, is_watching: bool) {
+        if let Some(queue) = self.queue() {
+            queue.is_watching.store(is_watching, Ordering::Relaxed);
         }
     }
 

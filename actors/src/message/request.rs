@@ -10,6 +10,7 @@ use routing::SlotId;
 use smallvec::SmallVec;
 
 use crate::io::{COPY_BYTES_MAX, OutBuffer, detached};
+use crate::message::conn_mode::ConnMode;
 use crate::message::expected_reply::ExpectedReply;
 use crate::message::reply::{ReplyTo, Ticket};
 
@@ -25,6 +26,13 @@ pub struct ForwardBatch {
     pub requests: SmallVec<[ForwardRequest; 1]>,
     /// What the connection sends first.
     pub(crate) before: Before,
+}
+
+/// Requests that a lost primary has not executed, or that have no effect. They wait for its successor.
+pub(crate) struct ReturnedBatch {
+    /// The mode of their connection.
+    pub(crate) mode: ConnMode,
+    pub(crate) batch: ForwardBatch,
 }
 
 /// A request that concerns the next one, on the same connection.
@@ -73,6 +81,8 @@ pub struct ForwardRequest {
     pub more_replies: u16,
     /// How often nodes of a cluster have redirected it.
     pub redirections: u8,
+    /// Whether a primary was lost with this read in flight. It is not repeated a second time.
+    pub is_repeated: bool,
     /// The expected size of its reply.
     pub reply: ExpectedReply,
     /// The slot of its (first) key.
@@ -115,6 +125,7 @@ impl ForwardRequest {
             is_unit: false,
             more_replies: 0,
             redirections: 0,
+            is_repeated: false,
             reply: ExpectedReply::default(),
             slot: SlotId::default(),
             start: 0,

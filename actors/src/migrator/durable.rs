@@ -176,7 +176,7 @@ impl MigratorActor {
         self.queues.payload(id).is_some_and(|waiting| {
             // With EXISTS, a dedicated connection has its keys moved before it writes.
             let is_exists = waiting.frame.split(|byte| *byte == b'\n').nth(2) == Some(b"EXISTS\r");
-            !is_exists && !crate::backend_conn::writes::may_write(&self.worker, &waiting.frame)
+            !is_exists && !crate::backend_conn::effects::may_write(&self.worker, &waiting.frame)
         })
     }
 }

@@ -100,6 +100,7 @@ impl RouteRequest {
             is_unit: self.is_unit,
             more_replies: self.more_replies,
             redirections: 0,
+            is_repeated: false,
             ticket: self.ticket,
             part: 0,
             is_in_parts: false,

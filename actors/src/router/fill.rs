@@ -59,8 +59,8 @@ pub struct CommitFill {
     pub rules: Option<Arc<RuleSet>>,
 }
 
-/// Closes the connections that a round waits for. Their requests in flight fail, except reads of a
-/// replica, which are parked.
+/// Closes the connections that a round waits for. Their requests in flight fail, except reads that
+/// another server can answer, which are parked.
 #[derive(Clone, Message)]
 #[rtype(result = "()")]
 pub struct CutOff {

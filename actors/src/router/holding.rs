@@ -6,7 +6,7 @@
 //! node. The same limit applies with automatic failovers, which may keep slots locked while several servers fail.
 //! If a slot migration has locked slots on several proxies, requests wait for at most
 //! [`LOCKED_WAIT_MAX`], because the end of the lock may depend on a proxy that cannot be reached. The same is true
-//! while the proxy has no lease.
+//! while the proxy has no lease. During an outage, `failover_hold` is added to these limits.
 //!
 //! Invariants: R-8 the writes of a client that has waited for them, and has then closed its connection, are not sent. They could
 //! overwrite what it has written since on another one.
@@ -21,6 +21,7 @@ use super::batch::BatchContext;
 use super::parking::{Parked, Waiting};
 use super::redirect::REDIRECTED_MS_MAX;
 use super::{ReplyTo, RouteRequest, RouterActor};
+use crate::backend_conn::effects::has_effect;
 use crate::message::client_error::RequestFailure;
 use crate::worker::Settings;
 
@@ -48,7 +49,7 @@ impl RouterActor {
         self.publish_parked();
     }
 
-    fn publish_parked(&self) {
+    pub(super) fn publish_parked(&self) {
         let (requests, bytes) = self.parking.size();
         self.worker.counters.requests_parked.set(requests as u64);
         self.worker.counters.parked_bytes.set(bytes as u64);
@@ -65,31 +66,45 @@ impl RouterActor {
         // The clock may be old: no socket was read before.
         self.worker.clock.refresh();
         self.check_lease();
+        self.park_returned();
+        self.has_returned_requests = false;
         let all = self.parking.take_all();
         // INVARIANT R-8. The last request of a session decides for all, so that a pipeline gets no gap.
         let mut has_given_up = HashMap::new();
-        for Parked { session, since_ms, .. } in all.iter().rev() {
-            has_given_up.entry(session.id()).or_insert_with(|| session.has_given_up(*since_ms));
+        for Parked { session, since_ms, waiting, .. } in all.iter().rev() {
+            // A returned request has waited in its connection before.
+            let since_ms = if matches!(waiting, Waiting::Returned(_)) { 0 } else { *since_ms };
+            has_given_up.entry(session.id()).or_insert_with(|| session.has_given_up(since_ms));
         }
         for Parked { session, mode, frame, waiting, since_ms } in all {
             // Requests do not expire behind redirected ones that get replies.
             let since_ms = since_ms.max(self.redirected.progress_ms(session.id()));
+            let is_abandoned =
+                has_given_up.get(&session.id()) == Some(&true) && self.may_write(&waiting, &frame);
             let mut batch = BatchContext::new(session, mode, frame);
             batch.waiting_since_ms = Some(since_ms);
             match waiting {
-                Waiting::Request(request)
-                    if request.access != Access::Read
-                        && has_given_up.get(&batch.reply_to.id()) == Some(&true) =>
-                {
+                _ if is_abandoned => {
                     self.worker.counters.abandoned_requests_total.add(1);
-                    batch.fail(request.ticket, 0, RequestFailure::HeldTooLong);
+                    let (ticket, part) = waiting.ticket_and_part();
+                    batch.fail(ticket, part, RequestFailure::HeldTooLong);
                 }
                 Waiting::Request(request) => self.route(&mut batch, request),
                 Waiting::Retry(request) => self.retry(&mut batch, request),
+                Waiting::Returned(request) => self.route_returned(&mut batch, request),
             }
             self.finish(batch);
         }
         self.publish_parked();
+    }
+
+    /// Whether a parked request is one that is dropped if its client has given up.
+    fn may_write(&self, waiting: &Waiting, frame: &[u8]) -> bool {
+        match waiting {
+            Waiting::Request(request) => request.access != Access::Read,
+            Waiting::Returned(_) => has_effect(&self.worker, frame),
+            Waiting::Retry(_) => false,
+        }
     }
 
     /// INVARIANT R-4. When the lease is renewed, the requests that have waited for it are sent before
@@ -117,7 +132,10 @@ impl RouterActor {
             .worker
             .settings
             .parked_ms_max(self.worker.shared.lease.has_end() && !depends_on_others);
-        let Some(limit_ms) = limit_ms.or(leased_ms) else { return };
+        let Some(mut limit_ms) = limit_ms.or(leased_ms) else { return };
+        if self.outages.is_any() {
+            limit_ms += self.worker.shared.expected_primaries.longest_hold_ms();
+        }
         let before_ms = self.worker.clock.now_ms().saturating_sub(limit_ms);
         let failure = match self.is_lease_over {
             true => RequestFailure::CoordinatorLost,

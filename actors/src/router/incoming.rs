@@ -73,6 +73,9 @@ fn route_batch(router: &mut RouterActor, batch: RouteBatch) {
 
 #[inline(never)]
 fn route_requests(router: &mut RouterActor, mut batch: RouteBatch) {
+    if router.outages.is_holding() {
+        router.make_room_for(&batch);
+    }
     let mut context = BatchContext::new(batch.reply_to, batch.mode, batch.data);
     let mut is_plain = is_direct(router);
     for request in &mut batch.requests {

@@ -1,44 +1,61 @@
-//! Holds new requests for a primary whose process may have ended, while a replica can take over.
+//! Holds new requests for a primary that is lost or silent, while a replica can take over.
 //!
 //! ```text
-//! all connections are lost ─► new requests are parked ─┬─ a fill names the new primary ─► they are sent to it
-//!                                                      ├─ the same process answers ────► they are sent
-//!                                                      └─ `failover_hold` is over ─────► they fail, like later ones
+//! all connections are lost, ─► new requests are parked ─┬─ a fill names the new primary ─► they are sent to it
+//! or silent for a second                                ├─ the same process answers ────► they are sent
+//!                                                       └─ `failover_hold` is over ─────► they go to its connections, like later ones
 //! ```
 //!
+//! The connections of a lost primary then refuse them. Those of a silent one send them, because it may only be slow.
+//!
 //! The routes stay as they are, so a fill still finds the connections that it has to wait for. Reads that a replica serves do not
-//! wait. Neither does PUBLISH, once an attempt to connect has failed: a message is only worth something at its time.
+//! wait.
 //!
 //! Invariants:
-//! R-6 only requests that have reached no connection are held, in their order. None returns from a connection to be held.
-//! R-7 an outage has one deadline, counted from the loss of the first connection.
+//! R-6 the held requests of a client are sent in their order, after those that a connection has returned (`returned.rs`).
+//! R-7 a loss has one deadline, counted from the loss of the first connection. A silence has one, too.
 //!
 //! Bounds: those of `parking`; one entry per primary, and one per session with a held request.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::time::Duration;
 
+use actix::prelude::*;
 use command::Access;
+use routing::BackendAddr;
 
 use super::batch::BatchContext;
 use super::routes::{BackendIndex, RouteIndex, SlotRoute};
-use super::{RouteRequest, RouterActor, ready_replica};
-use crate::backend_conn::ConnState;
-use crate::message::client_error::RequestFailure;
+use super::{RouteRequest, RouterActor, ready_replica, take_batches};
+use crate::backend_conn::{ConnStatus, SILENCE_MS};
+use crate::message::route_batch::RouteBatch;
 
-/// How far the connections of a held primary have got.
+/// Returns how long a request may wait for the successor of a primary that it cannot reach.
+#[derive(Message)]
+#[rtype(result = "Duration")]
+pub(crate) struct QueryHold(pub(crate) BackendAddr);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
-    /// The server may only have closed them.
-    Reconnecting,
-    Down,
+enum Cause {
+    Loss,
+    Silence,
 }
 
-/// See the module.
+#[derive(Clone, Copy, Debug)]
+struct Outage {
+    cause: Cause,
+    /// The end of the hold.
+    end_ms: u64,
+}
+
+/// The primaries that are lost or silent.
 #[derive(Default)]
 pub(super) struct Outages {
-    /// The deadline of each outage, also after it has passed.
-    ends_ms: BTreeMap<BackendIndex, u64>,
-    held: BTreeMap<BackendIndex, Stage>,
+    /// Each outage, also after its hold has ended.
+    all: BTreeMap<BackendIndex, Outage>,
+    held: BTreeSet<BackendIndex>,
+    /// A connection is within a hold, even if others still reach its primary.
+    has_lost_conn: bool,
     /// The sessions with held requests, by `ReplyTo::id`. Their reads must not overtake those on a replica.
     sessions: HashSet<usize>,
 }
@@ -48,6 +65,55 @@ impl Outages {
     pub(super) fn is_holding(&self) -> bool {
         !self.held.is_empty()
     }
+
+    /// Whether a request for all servers would probably reach one that is about to be replaced.
+    pub(super) fn awaits_any_successor(&self) -> bool {
+        self.is_holding() || self.has_lost_conn
+    }
+
+    /// Whether a primary is lost or silent, even if its hold has ended.
+    pub(super) fn is_any(&self) -> bool {
+        !self.all.is_empty()
+    }
+}
+
+impl Outage {
+    /// The outage of a primary with these connections. INVARIANT R-7: it keeps the deadline of the `earlier` one.
+    fn of(conns: &[&ConnStatus], earlier: Option<Self>, now_ms: u64, hold_ms: u64) -> Option<Self> {
+        let continued = |cause| earlier.filter(|outage| outage.cause == cause);
+        let lost_end_ms = conns.iter().filter_map(|conn| conn.hold_end_ms.get()).min();
+        if conns.iter().all(|conn| !conn.is_ready()) {
+            let new = lost_end_ms.map(|end_ms| Self { cause: Cause::Loss, end_ms });
+            if let Some(loss) = continued(Cause::Loss).or(new) {
+                return Some(loss);
+            }
+        } else if let Some(loss) = continued(Cause::Loss)
+            && lost_end_ms.is_some()
+        {
+            // It lasts until all connections are back, because the others would refuse their requests.
+            return Some(loss);
+        }
+
+        let is_quiet = |conn: &&ConnStatus| now_ms >= conn.read_ms.get() + SILENCE_MS;
+        let is_silent = conns.iter().any(|conn| conn.is_silent.get()) && conns.iter().all(is_quiet);
+        let new = Self { cause: Cause::Silence, end_ms: now_ms + hold_ms };
+        is_silent.then(|| continued(Cause::Silence).unwrap_or(new))
+    }
+}
+
+impl Handler<QueryHold> for RouterActor {
+    type Result = MessageResult<QueryHold>;
+
+    fn handle(&mut self, QueryHold(addr): QueryHold, _ctx: &mut Self::Context) -> Self::Result {
+        take_batches(self);
+        let hold_ms = self.worker.shared.expected_primaries.hold_ms_of(&addr);
+        let outage = self.backends.find(&addr).and_then(|index| self.outages.all.get(&index));
+        // INVARIANT R-7.
+        let remaining_ms = outage.map_or(hold_ms, |outage| {
+            outage.end_ms.saturating_sub(self.worker.clock.now_ms()).min(hold_ms)
+        });
+        MessageResult(Duration::from_millis(remaining_ms))
+    }
 }
 
 impl RouterActor {
@@ -55,62 +121,71 @@ impl RouterActor {
     #[cold]
     pub(super) fn update_outages(&mut self) {
         self.worker.servers.has_outage_news.set(false);
-        let (now_ms, expected) =
-            (self.worker.clock.now_ms(), &self.worker.shared.expected_primaries);
-        let (earlier, mut held) = (std::mem::take(&mut self.outages.ends_ms), BTreeMap::new());
+        self.park_returned();
+
+        let now_ms = self.worker.clock.now_ms();
+        let earlier = std::mem::take(&mut self.outages.all);
+        let mut held = BTreeSet::new();
+        self.outages.has_lost_conn = false;
         for (index, addr, conns) in self.backends.primaries() {
-            let is_any_ready = conns.iter().any(|conn| conn.is_ready());
-            let lost = conns.iter().filter_map(|conn| conn.hold_end_ms.get()).min();
-            // INVARIANT R-7. It lasts until all connections are back, because the others would refuse their requests.
-            let end_ms = match (earlier.get(&index), lost) {
-                (Some(end_ms), _) if lost.is_some() || !is_any_ready => *end_ms,
-                (None, Some(end_ms)) if !is_any_ready => end_ms,
-                _ => continue,
+            let hold_ms = self.worker.shared.expected_primaries.hold_ms_of(addr);
+            self.outages.has_lost_conn |= conns.iter().any(|conn| conn.is_within_hold(now_ms));
+            let Some(outage) = Outage::of(&conns, earlier.get(&index).copied(), now_ms, hold_ms)
+            else {
+                continue;
             };
-            self.outages.ends_ms.insert(index, end_ms);
-            if now_ms < end_ms && expected.hold_ms_of(addr) > 0 {
-                let is_down = conns.iter().any(|conn| conn.state() == ConnState::Down);
-                held.insert(index, if is_down { Stage::Down } else { Stage::Reconnecting });
+            self.outages.all.insert(index, outage);
+            if now_ms < outage.end_ms && hold_ms > 0 {
+                held.insert(index);
             }
         }
+
         if held != self.outages.held {
-            (self.outages.held, self.outages.sessions) = (held, HashSet::new());
+            self.outages.held = held;
+            self.outages.sessions.clear();
             self.publish_holding();
+            self.release();
+        } else if self.has_returned_requests && !self.outages.has_lost_conn {
             self.release();
         }
     }
 
-    pub(super) fn outage_of(&self, route: RouteIndex) -> Option<Stage> {
-        self.outages.held.get(&self.routes.primary(route)).copied()
+    /// Ends the holds for silent primaries before a batch would overfill the parking. A slow server must cause no new errors.
+    #[cold]
+    pub(super) fn make_room_for(&mut self, batch: &RouteBatch) {
+        if self.parking.has_room(batch.requests.len(), batch.data.len()) {
+            return;
+        }
+        for outage in self.outages.all.values_mut().filter(|one| one.cause == Cause::Silence) {
+            outage.end_ms = 0;
+        }
+        self.update_outages();
     }
 
-    /// The outage that keeps a request from being sent.
+    /// Whether the requests for the primary of a route wait for its successor.
+    pub(super) fn is_held_by_outage(&self, route: RouteIndex) -> bool {
+        self.outages.held.contains(&self.routes.primary(route))
+    }
+
+    /// Whether an outage keeps a request from being sent.
     #[cold]
-    pub(super) fn outage_for(
+    pub(super) fn waits_for_outage(
         &mut self,
         batch: &BatchContext,
         request: &RouteRequest,
-    ) -> Option<Stage> {
+    ) -> bool {
         let may_use_replica =
             request.access == Access::Read && !self.outages.sessions.contains(&batch.reply_to.id());
         let others = request.fan_out.iter().flat_map(|keys| keys.slots());
-        std::iter::once(request.slot).chain(others).find_map(|slot| {
-            let SlotRoute::Backends(route) = self.routes.of_slot(slot) else { return None };
-            let stage = self.outage_of(route)?;
-            (!may_use_replica || ready_replica(self, route, batch.mode).is_none()).then_some(stage)
+        std::iter::once(request.slot).chain(others).any(|slot| {
+            let SlotRoute::Backends(route) = self.routes.of_slot(slot) else { return false };
+            self.is_held_by_outage(route)
+                && (!may_use_replica || ready_replica(self, route, batch.mode).is_none())
         })
     }
 
     #[cold]
-    pub(super) fn hold_request(
-        &mut self,
-        batch: &mut BatchContext,
-        request: RouteRequest,
-        stage: Stage,
-    ) {
-        if request.access == Access::Publish && stage == Stage::Down {
-            return batch.fail(request.ticket, 0, RequestFailure::BackendDown);
-        }
+    pub(super) fn hold_request(&mut self, batch: &mut BatchContext, request: RouteRequest) {
         self.outages.sessions.insert(batch.reply_to.id());
         self.park_request(batch, request);
     }

@@ -7,7 +7,7 @@
 //!
 //! While a request with several slots is parked, all later requests of its session are parked, too:
 //! some of its keys may be in slots that are not held, and a later request for such a key must not
-//! overtake it.
+//! overtake it. The same holds for a request that a connection has returned.
 //!
 //! Pure. Bounds: `requests_max` requests and `bytes_max` bytes. Further requests are refused, and
 //! their clients get `-TRYAGAIN`. [`Parking::take_before`] removes requests that have waited too long.
@@ -30,13 +30,15 @@ pub(super) enum Waiting {
     Request(RouteRequest),
     /// A read, or a part of it, that a replica has not served.
     Retry(ForwardRequest),
+    /// A request, or a part of it, that a lost primary has not served.
+    Returned(ForwardRequest),
 }
 
 impl Waiting {
     pub(super) fn ticket_and_part(&self) -> (Ticket, u16) {
         match self {
             Self::Request(request) => (request.ticket, 0),
-            Self::Retry(request) => (request.ticket, request.part),
+            Self::Retry(request) | Self::Returned(request) => (request.ticket, request.part),
         }
     }
 
@@ -50,6 +52,7 @@ impl Waiting {
         match self {
             Self::Request(request) => request.fan_out.is_some(),
             Self::Retry(_) => false,
+            Self::Returned(_) => true,
         }
     }
 }
@@ -101,18 +104,43 @@ impl<S> Parking<S> {
         !self.followers.is_empty() && self.followers.contains(&session)
     }
 
+    /// Whether so many further requests and bytes fit.
+    pub(super) fn has_room(&self, requests: usize, bytes: usize) -> bool {
+        self.entries.len() + requests <= self.limits.requests_max
+            && self.bytes + bytes <= self.limits.bytes_max
+    }
+
     /// Adds a request, or returns it if there is no room.
     pub(super) fn park(&mut self, session: usize, parked: Parked<S>) -> Result<(), Parked<S>> {
-        let bytes = self.bytes + parked.frame.len();
-        if self.entries.len() >= self.limits.requests_max || bytes > self.limits.bytes_max {
+        let parked = self.admit(session, parked)?;
+        self.entries.push_back(parked);
+        Ok(())
+    }
+
+    /// Adds a request before all others, or returns it if there is no room. It expires no later than they do.
+    pub(super) fn park_first(
+        &mut self,
+        session: usize,
+        parked: Parked<S>,
+    ) -> Result<(), Parked<S>> {
+        let mut parked = self.admit(session, parked)?;
+        if let Some(first) = self.entries.front() {
+            parked.since_ms = parked.since_ms.min(first.since_ms);
+        }
+        self.entries.push_front(parked);
+        Ok(())
+    }
+
+    /// Counts a request that is about to be added, if there is room.
+    fn admit(&mut self, session: usize, parked: Parked<S>) -> Result<Parked<S>, Parked<S>> {
+        if !self.has_room(1, parked.frame.len()) {
             return Err(parked);
         }
-        self.bytes = bytes;
+        self.bytes += parked.frame.len();
         if parked.waiting.delays_others() {
             self.followers.insert(session);
         }
-        self.entries.push_back(parked);
-        Ok(())
+        Ok(parked)
     }
 
     /// Removes all requests, in order.

@@ -56,10 +56,13 @@ impl RouterActor {
             }
             worker.with_args(frame, |args| {
                 // Other requests without keys are meant for the server of their slot, which stays the same.
-                let follows_database = matches!(
-                    waiting,
-                    Waiting::Request(it) if it.is_script || it.slot == SlotId::UNPLACED
-                );
+                let follows_database = match waiting {
+                    Waiting::Request(request) => {
+                        request.is_script || request.slot == SlotId::UNPLACED
+                    }
+                    Waiting::Returned(request) => request.is_script,
+                    Waiting::Retry(_) => false,
+                };
                 let Some(first) = worker
                     .commands
                     .request_keys(args)
@@ -70,7 +73,9 @@ impl RouterActor {
                     return;
                 };
                 match waiting {
-                    Waiting::Retry(request) => request.slot = slots.slot_of(first),
+                    Waiting::Retry(request) | Waiting::Returned(request) => {
+                        request.slot = slots.slot_of(first);
+                    }
                     Waiting::Request(request) => {
                         request.slot = slots.slot_of(first);
                         plan_again(worker, request, args, slots);

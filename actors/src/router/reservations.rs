@@ -81,6 +81,11 @@ impl Reservation {
         &self.shared.server
     }
 
+    /// Whether its slot is about to get another assignment.
+    pub(crate) fn is_recalled(&self) -> bool {
+        self.shared.recall.get() != Recall::None
+    }
+
     /// Whether the slot migrates to the server. Only keys of requests on shared connections have moved
     /// there already.
     pub(crate) fn is_migrating(&self) -> bool {
@@ -190,7 +195,7 @@ impl Handler<ReserveSlots> for RouterActor {
                     return Err(RequestFailure::KeysMigrate);
                 }
                 SlotRoute::Migrating(_) => Some(*slot),
-                SlotRoute::Backends(route) if self.outage_of(route).is_some() => {
+                SlotRoute::Backends(route) if self.is_held_by_outage(route) => {
                     return Err(RequestFailure::SlotHeld);
                 }
                 SlotRoute::Backends(_) => None,

@@ -17,7 +17,7 @@ use crate::worker::Worker;
 
 /// The next step for such a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RetryRoute {
+pub(super) enum RetryRoute {
     Backend(BackendIndex),
     Migrator(RouteIndex),
     Wait,
@@ -63,8 +63,8 @@ impl RouterActor {
     }
 
     /// INVARIANT R-2, U-1: a key is only sent to the primary of its slot, and not while the slot is
-    /// held.
-    fn retry_route_of_slots(&self, slots: impl Iterator<Item = SlotId>) -> RetryRoute {
+    /// held, or waits for a successor.
+    pub(super) fn retry_route_of_slots(&self, slots: impl Iterator<Item = SlotId>) -> RetryRoute {
         let mut found: Option<RetryRoute> = None;
         let mut failure = None;
         // INVARIANT R-4.
@@ -79,6 +79,9 @@ impl RouterActor {
                     continue;
                 }
                 SlotRoute::Migrating(route) => RetryRoute::Migrator(route),
+                SlotRoute::Backends(route) if self.is_held_by_outage(route) => {
+                    return RetryRoute::Wait;
+                }
                 SlotRoute::Backends(route) => RetryRoute::Backend(self.routes.primary(route)),
             };
             if found.is_some_and(|found| found != route) {

@@ -4,11 +4,11 @@
 
 use actix::prelude::*;
 
-use super::RouterActor;
+use super::{RouterActor, take_batches};
 use crate::message::client_error::RequestFailure;
 use crate::server_state::slot_owners::{Layout, ServerList};
 
-/// Returns the servers of all slots. Refused with `SlotHeld` while any slot is held.
+/// Returns the servers of all slots. Refused with `SlotHeld` while any slot is held, or waits for a successor.
 #[derive(Message)]
 #[rtype(result = "Result<ServerList, RequestFailure>")]
 pub(crate) struct QueryServers;
@@ -17,11 +17,12 @@ impl Handler<QueryServers> for RouterActor {
     type Result = Result<ServerList, RequestFailure>;
 
     fn handle(&mut self, _: QueryServers, _ctx: &mut Self::Context) -> Self::Result {
+        take_batches(self);
         self.check_lease();
         if self.is_lease_over || self.filling.is_some() {
             return Err(RequestFailure::SlotHeld);
         }
-        if self.server_list.has_locked_slot {
+        if self.server_list.has_locked_slot || self.outages.awaits_any_successor() {
             return Err(RequestFailure::SlotHeld);
         }
         Ok(self.server_list.clone())

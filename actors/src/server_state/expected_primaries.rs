@@ -89,6 +89,12 @@ impl ExpectedPrimaries {
         self.state().is_replaced = true;
     }
 
+    /// The longest time for which they wait for any primary.
+    pub(crate) fn longest_hold_ms(&self) -> u64 {
+        let state = self.state();
+        state.current().and_then(|current| current.holds_ms.values().max().copied()).unwrap_or(0)
+    }
+
     /// Whether they wait for any primary.
     pub(crate) fn has_holds(&self) -> bool {
         self.state().current().is_some_and(|it| !it.holds_ms.is_empty())

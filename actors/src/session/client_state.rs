@@ -267,6 +267,7 @@ impl ClientState {
     pub(super) fn update_primary_reads(&mut self, settings: &Settings, now_ms: u64) {
         let config = &settings.config;
         let is_watching = !matches!(*self.watched.borrow(), Watched::Nothing);
+        self.replies.set_watching(is_watching);
         self.primary_reads_until_ms = if is_watching || self.record.tracking.get().is_some() {
             // A stale value of a watched key would cause a lost update. One of a tracked key would stay in
             // the cache of the client.

@@ -67,6 +67,8 @@ pub struct WorkerCounters {
     pub parked_bytes: Counter,
     /// Held requests that were not sent because their clients had given up, since the start.
     pub abandoned_requests_total: Counter,
+    /// Reads that were sent again because their primary was lost, since the start.
+    pub reads_repeated_total: Counter,
     /// The estimated requests of each slot, since the start.
     pub slot_requests: Vec<Counter>,
     /// The counters of each command, by `CommandId`.
@@ -207,6 +209,7 @@ impl WorkerCounters {
             requests_parked: Counter::default(),
             parked_bytes: Counter::default(),
             abandoned_requests_total: Counter::default(),
+            reads_repeated_total: Counter::default(),
             slot_requests: (0..slots).map(|_| Counter::default()).collect(),
             commands: (0..commands.len()).map(|_| CommandCounters::default()).collect(),
             latency: std::array::from_fn(|_| Histogram::default()),

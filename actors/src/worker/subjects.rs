@@ -13,6 +13,7 @@ use crate::backend_conn::gate::Gates;
 use crate::io::local_queue::LocalQueue;
 use crate::io::{ReadArena, WriteTimer};
 use crate::message::expected_reply::FirstReplies;
+use crate::message::request::ReturnedBatch;
 use crate::message::route_batch::RouteBatch;
 use crate::scripts::LoadedScripts;
 use crate::server_state::idle_conns::IdleConns;
@@ -76,8 +77,10 @@ pub(crate) struct WorkerServers {
     pub(crate) rules_wait_end_ms: Cell<Option<u64>>,
     pub(crate) observers: ScriptObservers,
     pub(crate) gates: Gates,
-    /// A connection has lost its primary, or has tried to connect since. The router resets it.
+    /// A primary is lost or silent, answers again, or has left requests in `returned`. The router resets it.
     pub(crate) has_outage_news: Cell<bool>,
+    /// The router takes them before it routes any other request. BOUND: they hold credit of their sessions.
+    pub(crate) returned: RefCell<Vec<ReturnedBatch>>,
     /// Requests may wait in the router, for an outage or for their slot. The router updates it.
     pub(crate) is_holding: Cell<bool>,
 }

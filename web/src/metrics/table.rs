@@ -122,6 +122,8 @@ metrics! {
     PARKED_BYTES: Gauge, "keyway_parked_bytes", [], "Bytes of these requests, at most slot_parked_bytes_max per worker.";
     ABANDONED_REQUESTS: Counter, "keyway_abandoned_requests_total", [],
         "Held requests that were not sent because their clients had closed the connection.";
+    READS_REPEATED: Counter, "keyway_reads_repeated_total", [],
+        "Reads that were sent again because their primary was lost.";
     COORDINATOR_CONNECTED: Gauge, "keyway_coordinator_connected", [], "1 while the proxy is connected to the coordinator of its slots or its lease. The following metrics exist only if the proxy has a coordinator.";
     COORDINATOR_SESSION_AGE: Gauge, "keyway_coordinator_session_age_seconds", [], "Age of the session with the coordinator. Missing without a session.";
     COORDINATOR_SESSIONS: Counter, "keyway_coordinator_sessions_total", [], "Sessions with the coordinator. An increase means that a session was lost.";

@@ -23,7 +23,7 @@ use crate::shared::reply::{Refusal, Response};
 use crate::shared::security::log_command;
 
 const VALID_MAX: Duration = Duration::from_secs(3600);
-const HOLD_MS_MAX: u64 = 10_000;
+const HOLD_MS_MAX: u64 = 30_000;
 
 /// Handles the request.
 pub(crate) async fn expect(request: HttpRequest, admin: Data<Admin>, body: Payload) -> Response {

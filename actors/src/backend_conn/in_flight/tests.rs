@@ -10,6 +10,7 @@ fn request(len: u32) -> ForwardRequest {
         is_unit: false,
         more_replies: 0,
         redirections: 0,
+        is_repeated: false,
         ticket: Ticket::default(),
         part: 0,
         is_in_parts: false,

@@ -11,6 +11,7 @@ fn batch(lens: &[u32]) -> ForwardBatch {
     let request = |len: &u32| ForwardRequest {
         more_replies: 0,
         redirections: 0,
+        is_repeated: false,
         ticket: Ticket::default(),
         part: 0,
         is_in_parts: false,

@@ -6,7 +6,7 @@
 //! Bounds: see [`crate::message::reply`].
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
@@ -21,6 +21,8 @@ pub(super) struct Queue<M> {
     state: Mutex<State<M>>,
     /// When the client has closed its connection, by the clock of its worker; 0 before that, and the maximum once it has given up a request.
     pub(super) left_ms: AtomicU64,
+    /// Whether the client watches keys, or waits for the EXEC that ends this.
+    pub(super) is_watching: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -40,8 +42,12 @@ impl<M> State<M> {
 
 impl<M> Queue<M> {
     pub(super) fn new() -> Self {
-        let state = Mutex::new(State::new(false));
-        Self { len: AtomicUsize::new(0), state, left_ms: AtomicU64::new(0) }
+        Self {
+            len: AtomicUsize::new(0),
+            state: Mutex::new(State::new(false)),
+            left_ms: AtomicU64::new(0),
+            is_watching: AtomicBool::new(false),
+        }
     }
 
     #[inline(always)]

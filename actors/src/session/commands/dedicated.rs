@@ -1,10 +1,12 @@
 //! Opens a dedicated connection to the server of the keys of a request, after they have moved there.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use command::Access;
-use routing::SlotId;
+use routing::{BackendAddr, SlotId};
+use tokio::time::{Instant, sleep};
 
 use crate::backend_conn::ConnMode;
 use crate::message::client_error::RequestFailure;
@@ -13,6 +15,9 @@ use crate::servers::{DedicatedConn, RequestKeys, Reservation, Servers};
 /// How often the keys of a migrating slot are moved again because the slot has changed meanwhile.
 const ATTEMPTS_MAX: usize = 5;
 
+/// The pause between two attempts to connect to a primary that has a successor.
+const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
+
 type KeysBySlot = BTreeMap<SlotId, Vec<Box<[u8]>>>;
 
 /// See the module.
@@ -20,7 +25,35 @@ pub(super) async fn open(
     servers: &Servers,
     keys: &RequestKeys,
 ) -> Result<DedicatedConn, RequestFailure> {
-    servers.connect(reserve(servers, keys).await?).await
+    let reservation = reserve(servers, keys).await?;
+    let server = reservation.server().clone();
+    match servers.connect(reservation).await {
+        Err(RequestFailure::BackendDown) => Box::pin(open_later(servers, keys, server)).await,
+        opened => opened,
+    }
+}
+
+/// Tries again after a primary has accepted no connection: during its hold, or if it has been replaced meanwhile.
+async fn open_later(
+    servers: &Servers,
+    keys: &RequestKeys,
+    unreachable: BackendAddr,
+) -> Result<DedicatedConn, RequestFailure> {
+    let deadline = Instant::now() + servers.remaining_hold(&unreachable).await;
+    loop {
+        let has_time = Instant::now() < deadline;
+        if has_time {
+            sleep(RECONNECT_PAUSE).await;
+        }
+        let reservation = reserve(servers, keys).await?;
+        if !has_time && *reservation.server() == unreachable {
+            return Err(RequestFailure::BackendDown);
+        }
+        match servers.connect(reservation).await {
+            Err(RequestFailure::BackendDown) if has_time => {}
+            opened => return opened,
+        }
+    }
 }
 
 /// Reserves the server of these keys. If their slot migrates, they are moved to the target first.

@@ -70,7 +70,8 @@ pub(super) fn flush(call: &mut Call<'_>) {
 pub(super) fn kill(call: &mut Call<'_>) {
     let (servers, requests) = (call.servers(), call.request());
     call.merge(OnDisconnect::Finish, async move {
-        let all = list(&servers).await?.all();
+        // It never waits for held slots: the script may be the reason why a primary is silent.
+        let all = servers.worker().servers.with_slots.borrow().clone();
         let limit = Some(servers.reply_timeout());
         let protocol = Protocol::Resp2;
         let conversation = Conversation { requests, requests_len: 1, limit, protocol };

@@ -61,7 +61,16 @@ async fn add_watched(
         };
         within(servers.reply_timeout(), answered).await.map_err(|error| failed(&error))
     };
-    let mut answer = watch(&mut conn).await?;
+    let mut answer = match watch(&mut conn).await {
+        // Nothing is watched yet, so it can be repeated like any read.
+        Err(RequestFailure::BackendLost) if is_first => {
+            // ORDER: a change of the slot may wait for the old reservation.
+            drop(conn);
+            conn = open(servers, &keys).await?;
+            watch(&mut conn).await?
+        }
+        answer => answer?,
+    };
     if is_first && let Some(node) = conn.importing_node(&answer) {
         conn = conn.follow_ask(node).await?;
         answer = watch(&mut conn).await?;

@@ -1,0 +1,43 @@
+//! Finds what encoded requests may do. A connection only has their bytes, so it parses them again.
+
+use command::{Args, Effect};
+use resp::request::{Framed, RequestFramer};
+
+use crate::worker::Worker;
+
+/// Whether any of these requests may change data.
+pub(crate) fn may_write(worker: &Worker, frame: &[u8]) -> bool {
+    any_request(worker, frame, |args| {
+        // The proxy sends this invalid digest before it unblocks a client.
+        let is_own = args.get(0) == Some(b"EVALSHA") && args.get(1) == Some(b"0");
+        !is_own && worker.commands.effect(args).is_write()
+    })
+}
+
+/// Whether a client could notice a second execution: of a write, and also of PUBLISH.
+pub(crate) fn has_effect(worker: &Worker, frame: &[u8]) -> bool {
+    any_request(worker, frame, |args| match worker.commands.effect(args) {
+        Effect::Read => false,
+        Effect::Replicated => {
+            !args.get(0).is_some_and(|name| name.eq_ignore_ascii_case(b"PFCOUNT"))
+        }
+        Effect::Write => true,
+    })
+}
+
+/// Whether a condition holds for any request, or one cannot be parsed. GET is skipped.
+fn any_request(worker: &Worker, mut frame: &[u8], condition: impl Fn(&Args<'_>) -> bool) -> bool {
+    if frame.starts_with(b"*2\r\n$3\r\nGET\r\n") {
+        return false;
+    }
+    let mut framer = RequestFramer::new(worker.settings.request_limits());
+    let mut spans = worker.io.spans.take();
+    while let Ok(Framed::Request { len }) = framer.next(frame, &mut spans) {
+        if condition(&Args::new(frame, &spans)) {
+            break;
+        }
+        frame = frame.get(len..).unwrap_or_default();
+    }
+    worker.io.spans.replace(spans);
+    !frame.is_empty()
+}
