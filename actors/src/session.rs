@@ -39,12 +39,14 @@ mod closing;
 mod commands;
 pub(crate) mod dialect_rules;
 pub(crate) mod entry;
+mod failures;
 pub(crate) mod handover;
 mod hot_keys;
 mod interruption;
 mod joined_replies;
 mod key_order;
 mod large_requests;
+mod pipeline;
 mod pump;
 mod pushes;
 mod refused_transaction;
@@ -86,6 +88,7 @@ use client_state::ClientState;
 use entry::state::StageState;
 use joined_replies::JoinedReplies;
 use large_requests::LargeRequests;
+use pipeline::Pipeline;
 use pushes::Pushes;
 use reply_sizes::ReplySizes;
 
@@ -156,6 +159,7 @@ pub struct SessionActor {
     input: Input,
     stages: StageState,
     window: ReplyWindow,
+    pipeline: Pipeline,
     reply_sizes: ReplySizes,
     out: OutBuffer,
     pushes: Pushes,
@@ -237,6 +241,7 @@ impl SessionActor {
             stages: StageState::default(),
             phase: Phase::Open,
             window: window.expanding(worker.value_codec.clone()),
+            pipeline: Pipeline::default(),
             reply_sizes: ReplySizes::default(),
             client,
             worker,

@@ -52,6 +52,7 @@ use crate::server_state::expected_primaries::ExpectedPrimaries;
 use crate::server_state::in_sync::InSyncSets;
 use crate::server_state::primary_losses::PrimaryLosses;
 use crate::server_state::turns::MoveTurns;
+use crate::stats::queue_errors::QueueErrors;
 use crate::stats::refusals::Refusals;
 use crate::stats::slow_log::{BackendNames, SlowLog};
 use crate::subscribers::totals::Totals;
@@ -137,6 +138,8 @@ pub struct Shared {
     pub redirects: Redirects,
     /// The primaries that refuse requests.
     pub refusals: Refusals,
+    /// Errors that may have ended the workers of job queues.
+    pub queue_errors: QueueErrors,
     /// How long its replicas may serve reads.
     pub replica_leases: ReplicaLeases,
     /// The clients that have enabled tracking.
@@ -228,6 +231,7 @@ impl Shared {
             monitors: Monitors::default(),
             redirects: Redirects::default(),
             refusals: Refusals::default(),
+            queue_errors: QueueErrors::default(),
             replica_leases: ReplicaLeases::new(started),
             tracking_clients: AtomicUsize::default(),
             scripts: ScriptStore::default(),
@@ -356,6 +360,12 @@ impl Worker {
         }
         self.io.spans.replace(spans);
         keys
+    }
+
+    /// Whether clients see the failure of a server as they would see the restart of one Redis.
+    pub(crate) fn disconnects_on_failure(&self) -> bool {
+        self.settings.config.server_failures == config::ServerFailures::Disconnect
+            && self.commands.dialect() == command::Dialect::Redis
     }
 
     /// Parses a request again that was framed before, and calls `read` with its arguments.

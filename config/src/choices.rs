@@ -456,7 +456,23 @@ impl Choice for CrossSlotTransactions {
         &[("refuse", Self::Refuse), ("split", Self::Split)];
 }
 
+/// What clients see if a server fails.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ServerFailures {
+    /// An error that says whether the request may have been executed.
+    #[default]
+    Error,
+    /// What they would see while one Redis restarts: a closed connection, or LOADING.
+    Disconnect,
+}
+
+impl Choice for ServerFailures {
+    const WORDS: &'static [(&'static str, Self)] =
+        &[("error", Self::Error), ("disconnect", Self::Disconnect)];
+}
+
 display_as_word!(
+    ServerFailures,
     ClientCertificates,
     KeyNames,
     ProtoType,

@@ -48,7 +48,7 @@ pub use backend_url::{BackendUrl, BackendUrlError};
 pub use choices::{
     ClientCertificates, ClusterReads, Compat, Compression, CoordinatorLoss, CoordinatorName,
     CrossSlot, CrossSlotTransactions, EarlyFailover, FailoverMode, KeyNames, LogFormat, LogLevel,
-    MigrationMethod, ProtoType, ReplicaReads, StoreName, Topology,
+    MigrationMethod, ProtoType, ReplicaReads, ServerFailures, StoreName, Topology,
 };
 pub use dashboard::DashboardConfig;
 pub use datacenters::datacenters;

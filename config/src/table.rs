@@ -5,7 +5,7 @@
 use crate::choices::{
     ClientCertificates, ClusterReads, Compat, Compression, CoordinatorLoss, CoordinatorName,
     CrossSlot, CrossSlotTransactions, EarlyFailover, FailoverMode, KeyNames, LogFormat, LogLevel,
-    MigrationMethod, ProtoType, ReplicaReads, StoreName, Topology,
+    MigrationMethod, ProtoType, ReplicaReads, ServerFailures, StoreName, Topology,
 };
 use crate::secret::Secret;
 use crate::state_path::StatePath;
@@ -39,6 +39,7 @@ pub(crate) enum Field<C> {
     MigrationMethod(fn(&mut C) -> &mut MigrationMethod),
     ReplicaReads(fn(&mut C) -> &mut ReplicaReads),
     CrossSlot(fn(&mut C) -> &mut CrossSlot),
+    ServerFailures(fn(&mut C) -> &mut ServerFailures),
     CrossSlotTransactions(fn(&mut C) -> &mut CrossSlotTransactions),
     Topology(fn(&mut C) -> &mut Topology),
     ClusterReads(fn(&mut C) -> &mut ClusterReads),

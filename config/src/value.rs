@@ -88,6 +88,7 @@ impl<C> Field<C> {
             Self::MigrationMethod(field) => *field(config) = choice(given)?,
             Self::ReplicaReads(field) => *field(config) = choice(given)?,
             Self::CrossSlot(field) => *field(config) = choice(given)?,
+            Self::ServerFailures(field) => *field(config) = choice(given)?,
             Self::CrossSlotTransactions(field) => *field(config) = choice(given)?,
             Self::Topology(field) => *field(config) = choice(given)?,
             Self::ClusterReads(field) => *field(config) = choice(given)?,
@@ -130,6 +131,7 @@ impl<C> Field<C> {
             Self::MigrationMethod(field) => Shown::Text(field(config).to_string()),
             Self::ReplicaReads(field) => Shown::Text(field(config).to_string()),
             Self::CrossSlot(field) => Shown::Text(field(config).to_string()),
+            Self::ServerFailures(field) => Shown::Text(field(config).to_string()),
             Self::CrossSlotTransactions(field) => Shown::Text(field(config).to_string()),
             Self::Topology(field) => Shown::Text(field(config).to_string()),
             Self::ClusterReads(field) => Shown::Text(field(config).to_string()),
@@ -188,6 +190,7 @@ impl<C> Field<C> {
             | Self::MigrationMethod(_)
             | Self::ReplicaReads(_)
             | Self::CrossSlot(_)
+            | Self::ServerFailures(_)
             | Self::CrossSlotTransactions(_)
             | Self::Topology(_)
             | Self::ClusterReads(_)

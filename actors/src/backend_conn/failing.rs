@@ -97,7 +97,7 @@ impl BackendConnActor {
 
     /// Fails the requests that were written, at least in part, to a lost connection.
     pub(super) fn fail_written(&mut self, failure: RequestFailure) {
-        self.fail_pieces();
+        self.fail_pieces(failure);
         let is_front_begun = self.replies.reset();
         let (failed, dropped) = self.in_flight.fail_written(self.out.len());
         self.out.advance(dropped);

@@ -31,6 +31,7 @@ use tokio::time::Instant;
 use self::keeper::Keeper;
 use self::pace::Pace;
 use self::pool::Pool;
+use crate::message::client_error::RequestFailure;
 use crate::worker::{BufferGauge, Worker};
 
 const HELD_BYTES_MAX: usize = 64 << 20;
@@ -116,10 +117,33 @@ impl Gate {
     }
 }
 
+/// Why the reply to a write does not leave.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unconfirmed {
+    /// The process that has executed the write has ended, or has been replaced.
+    PrimaryLost,
+    /// The replicas are too slow, none is in sync, or the reply exceeds a limit.
+    Other,
+}
+
+impl Unconfirmed {
+    /// The failure of the write. One Redis that is lost would have closed its connection.
+    pub(crate) fn to_failure(self, worker: &Worker) -> RequestFailure {
+        if self == Self::PrimaryLost && worker.disconnects_on_failure() {
+            RequestFailure::BackendLost
+        } else {
+            RequestFailure::Unconfirmed
+        }
+    }
+}
+
+/// Receives the result of a confirmation.
+type Finish = Box<dyn FnOnce(Result<(), Unconfirmed>)>;
+
 struct Waiter {
     since: Instant,
     bytes: usize,
-    finish: Box<dyn FnOnce(bool)>,
+    finish: Finish,
 }
 
 impl Waiter {
@@ -137,17 +161,12 @@ pub(crate) fn report_discarded(worker: &Worker, server: &BackendAddr, bytes: usi
 }
 
 /// Calls `finish` with whether the writes that a server has answered until now are confirmed. `bytes` is the size of their replies.
-pub(crate) fn hold(
-    worker: &Rc<Worker>,
-    server: &BackendAddr,
-    bytes: usize,
-    finish: Box<dyn FnOnce(bool)>,
-) {
+pub(crate) fn hold(worker: &Rc<Worker>, server: &BackendAddr, bytes: usize, finish: Finish) {
     if bytes >= BufferGauge::STEP_BYTES {
         let buffered = &worker.shared.buffered;
         if buffered.is_over_because_of(bytes, worker.shared.clients()) {
             report_discarded(worker, server, bytes, "proxy_max_offheap_size");
-            return finish(false);
+            return finish(Err(Unconfirmed::Other));
         }
         buffered.change(0, bytes);
     }
@@ -162,7 +181,7 @@ pub(crate) fn hold(
     }
     #[cfg(feature = "sim")]
     if gate.is_full() && crate::sim::SMALL_GATES.get() == Some(crate::sim::SmallGates::Discarding) {
-        return finish(false);
+        return finish(Err(Unconfirmed::Other));
     }
     let waiter = Waiter { since: Instant::now(), bytes, finish };
     worker.servers.gates.set_bytes(gate, gate.bytes.get() + waiter.counted_bytes());

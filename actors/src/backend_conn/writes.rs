@@ -5,10 +5,12 @@
 //! Bounds: `session_output_bytes_max` for collected pieces.
 
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 
 use bytes::Bytes;
 
 use super::effects::may_write;
+use super::gate::Unconfirmed;
 use super::{BackendConnActor, BackendRole, ForwardBatch, ForwardRequest, Run, gate};
 use crate::message::client_error::RequestFailure;
 use crate::message::reply::{Piece, Reply, ReplyBatch, ReplyTo};
@@ -81,7 +83,12 @@ impl BackendConnActor {
             );
         }
         let (batches, reply_to) = (self.pieces.batches.take(), reply_to.clone());
-        let finish = move |is_confirmed| finish(&reply_to, batches, is_confirmed && fits);
+        let worker = Rc::clone(&self.worker);
+        let finish = move |result: Result<(), Unconfirmed>| match result {
+            Ok(()) if fits => batches.into_iter().for_each(|one| reply_to.send(Reply::Batch(one))),
+            Ok(()) => fail_all(&reply_to, batches, RequestFailure::Unconfirmed),
+            Err(cause) => fail_all(&reply_to, batches, cause.to_failure(&worker)),
+        };
         gate::hold(
             &self.worker,
             &self.status.target.addr,
@@ -91,24 +98,20 @@ impl BackendConnActor {
     }
 
     /// The connection is lost, so the incomplete reply never ends.
-    pub(super) fn fail_pieces(&self) {
+    pub(super) fn fail_pieces(&self, failure: RequestFailure) {
+        let is_lost = failure == RequestFailure::BackendLost;
+        let cause = if is_lost { Unconfirmed::PrimaryLost } else { Unconfirmed::Other };
         self.pieces.bytes.set(0);
         if let Some(reply_to) = self.in_flight.front_run().and_then(|run| run.reply_to.as_ref()) {
-            finish(reply_to, self.pieces.batches.take(), false);
+            fail_all(reply_to, self.pieces.batches.take(), cause.to_failure(&self.worker));
         }
     }
 }
 
-fn finish(reply_to: &ReplyTo, batches: Vec<ReplyBatch>, is_confirmed: bool) {
+/// Fails the requests whose replies end in these batches.
+fn fail_all(reply_to: &ReplyTo, batches: Vec<ReplyBatch>, failure: RequestFailure) {
     for batch in batches {
-        if is_confirmed {
-            reply_to.send(Reply::Batch(batch));
-        } else {
-            let ended = batch.replies.iter().filter(|span| span.piece != Piece::More);
-            reply_to.fail(
-                ended.map(|span| (span.ticket, span.part, RequestFailure::Unconfirmed)).collect(),
-                batch.stamps,
-            );
-        }
+        let ended = batch.replies.iter().filter(|span| span.piece != Piece::More);
+        reply_to.fail(ended.map(|span| (span.ticket, span.part, failure)).collect(), batch.stamps);
     }
 }

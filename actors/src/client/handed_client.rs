@@ -97,6 +97,9 @@ pub struct HandedState {
     pub(crate) replies: HandedReplies,
     #[serde(default)]
     pub(crate) writes: HandedWrites,
+    /// Whether its last pipeline may have written. The unread requests belong to it.
+    #[serde(default)]
+    pub(crate) has_pipeline_written: bool,
 }
 
 impl HandedState {

@@ -28,6 +28,7 @@
 mod batches;
 mod compressed;
 mod entry;
+mod failed;
 mod held;
 mod leaving;
 mod memory;

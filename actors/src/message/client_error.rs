@@ -133,6 +133,47 @@ impl RequestFailure {
         }
     }
 
+    /// Whether the request is known to have had no effect.
+    pub(crate) fn is_unexecuted(self) -> bool {
+        let text = self.to_redis_client();
+        text.ends_with("was not sent")
+            || text.ends_with("was not executed")
+            || self == Self::SlotHeld
+    }
+
+    /// Whether a server or the coordinator is unavailable, so that the same request may succeed later.
+    pub(crate) fn is_outage(self) -> bool {
+        matches!(
+            self,
+            Self::SlotHeld
+                | Self::HeldTooLong
+                | Self::CoordinatorLost
+                | Self::MoveFailed
+                | Self::BackendDown
+                | Self::BackendBusy
+                | Self::ScriptRunning
+                | Self::BackendLost
+                | Self::Unconfirmed
+                | Self::NoReplicas
+                | Self::BackendTimeout
+                | Self::BackendGarbled
+        )
+    }
+
+    /// The failure that an encoded reply consists of, in the dialect of Redis. Commands that send several requests only
+    /// have this form of it.
+    pub(crate) fn of_reply(reply: &[u8]) -> Option<Self> {
+        let error = str::from_utf8(reply.strip_prefix(b"-")?).ok()?.strip_suffix("\r\n")?;
+        let error = error.strip_prefix(text::EXEC_REFUSED).unwrap_or(error);
+        Self::ALL.into_iter().find(|failure| failure.to_redis_client() == error)
+    }
+
+    /// The same sentence with the prefix of a Redis that has just restarted.
+    pub(crate) fn to_loading(self) -> String {
+        let (_, sentence) = self.to_redis_client().split_once(' ').unwrap_or_default();
+        format!("LOADING {sentence}")
+    }
+
     /// The error text for the client, with its prefix.
     #[must_use]
     pub fn to_client(self, dialect: Dialect) -> &'static str {
@@ -297,6 +338,8 @@ pub enum CloseReason {
     Suspended,
     /// `session_break_on_failure` is set and a request failed in the proxy.
     BreakOnFailure,
+    /// A server was lost with a request of the client: see `session/failures.rs`.
+    ServerLost,
 }
 
 impl CloseReason {
@@ -320,6 +363,7 @@ impl CloseReason {
             Self::HandedOver => "handed_over",
             Self::Suspended => "suspended",
             Self::BreakOnFailure => "break_on_failure",
+            Self::ServerLost => "server_lost",
         }
     }
 

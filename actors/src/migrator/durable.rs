@@ -113,7 +113,9 @@ impl MigratorActor {
         self.confirmations.next += 1;
         let server = if side == Side::Source { &migration.source } else { &migration.target };
         let bytes = release.keys.iter().map(|key| size_of_val(key) + key.1.len()).sum();
-        let finish = move |is_confirmed| reply_to.do_send(Confirmed { number, side, is_confirmed });
+        let finish = move |result: Result<(), gate::Unconfirmed>| {
+            reply_to.do_send(Confirmed { number, side, is_confirmed: result.is_ok() });
+        };
         gate::hold(&self.worker, server, bytes, Box::new(finish));
         self.confirmations.open.insert(number, (release, self.worker.clock.now_ms()));
     }

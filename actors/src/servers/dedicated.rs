@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use super::processes::{INFO_SERVER, is_host_name, run_id};
 use super::{REDIRECTED_PAUSE, Servers};
+use crate::backend_conn::gate::Unconfirmed;
 use crate::backend_conn::{ASKING, BackendRole, ConnMode, DISCARDED, Redirection, Target, connect};
 use crate::backend_conn::{demotions, gate};
 use crate::client::blocked_clients::Unblock;
@@ -181,7 +182,7 @@ impl DedicatedConn {
         &self,
         is_write: bool,
         reply: &[u8],
-    ) -> impl Future<Output = Result<(), RequestFailure>> + use<> {
+    ) -> impl Future<Output = Result<(), Unconfirmed>> + use<> {
         let has_effect =
             is_write && !matches!(reply, [b'-', ..] | b"*-1\r\n" | b"$-1\r\n" | b"_\r\n");
         let result = (has_effect && self.worker.shared.in_sync.is_on()).then(|| {
@@ -196,12 +197,18 @@ impl DedicatedConn {
         });
         async {
             let Some(result) = result else { return Ok(()) };
-            if result.await == Ok(true) { Ok(()) } else { Err(RequestFailure::Unconfirmed) }
+            result.await.unwrap_or(Err(Unconfirmed::Other))
         }
     }
 
     pub(crate) fn server(&self) -> &BackendAddr {
         &self.key.0
+    }
+
+    /// Whether another server takes over, or would if this one were lost.
+    pub(crate) fn has_successor(&self) -> bool {
+        self.reservation.is_recalled()
+            || self.worker.shared.expected_primaries.hold_ms_of(self.server()) > 0
     }
 
     /// Those with which the proxy connects to the server.

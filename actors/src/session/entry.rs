@@ -86,6 +86,7 @@ stages! {
     evalsha::ScriptKeeping,
     key_uses::KeyRecording,
     queueing::TransactionQueue,
+    execution::PipelineWrites,
     execution::Execution,
 }
 

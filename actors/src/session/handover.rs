@@ -33,7 +33,7 @@ use super::client_state::ClientState;
 use super::closing::interrupt;
 use super::interruption::Cause;
 use super::transaction::Watched;
-use super::{Phase, SessionActor};
+use super::{Phase, SessionActor, pipeline};
 use crate::auth::login::{Login, LoginStatus};
 use crate::auth::logins::is_acl_user;
 use crate::client::handed_client::{
@@ -149,6 +149,10 @@ fn restore_withdrawn(session: &mut SessionActor) {
     if let Some(request) = session.client.blocking.as_ref().and_then(|it| it.take_withdrawn()) {
         session.input.stalled = [&request[..], &session.input.stalled].concat().into();
         session.client.repeat_request();
+        let command = session.client.record.last_command.get();
+        if pipeline::may_write(command.and_then(|id| session.worker.commands.get(id))) {
+            session.pipeline.remove_write();
+        }
     }
 }
 
@@ -159,7 +163,7 @@ fn handed(session: &SessionActor) -> Result<HandedClient, CloseReason> {
             "session" => session.client.record.id, "error" => %error);
         CloseReason::Shutdown
     })?;
-    let state = session.client.to_handed(&session.worker);
+    let state = session.client.to_handed(&session.worker, session.pipeline.writes() > 0);
     let read = [&session.input.stalled[..], &session.input.partial].into_iter();
     let unread = Vec::from_iter(read.chain(session.input.backlog.chunks())).concat().into();
     Ok(HandedClient { socket, state, unread, subscriber: None })
@@ -281,12 +285,13 @@ impl SessionActor {
         self.input.framer =
             RequestFramer::new(request_limits(&self.worker.settings, is_authenticated));
         self.input.stalled = unread;
+        self.pipeline.add_writes(state.has_pipeline_written.into());
         arrived
     }
 }
 
 impl ClientState {
-    fn to_handed(&self, worker: &Worker) -> HandedState {
+    fn to_handed(&self, worker: &Worker, has_pipeline_written: bool) -> HandedState {
         let record = &self.record;
         let library = record.library();
         HandedState {
@@ -303,6 +308,7 @@ impl ClientState {
             acl_password: record.login().and_then(|login| login.password.clone()),
             replies: self.handed_replies(),
             writes: worker.shared.primary_losses.to_handed(record.unconfirmed_since.get()),
+            has_pipeline_written,
         }
     }
 

@@ -31,6 +31,7 @@ pub(super) enum Cause {
 pub(super) struct Interruption {
     cause: Level<Option<Cause>>,
     withdrawn: Cell<Option<Vec<u8>>>,
+    has_failover: Cell<bool>,
 }
 
 impl Interruption {
@@ -47,6 +48,16 @@ impl Interruption {
     /// Waits for an interruption with this cause or a later one.
     pub(super) async fn requested(&self, at_least: Cause) {
         self.cause.reached(Some(at_least)).await;
+    }
+
+    /// Notes that the command fails because its primary is lost, and that a successor exists.
+    pub(super) fn note_failover(&self) {
+        self.has_failover.set(true);
+    }
+
+    /// Whether that was noted since the last call.
+    pub(super) fn take_failover(&self) -> bool {
+        self.has_failover.take()
     }
 
     /// Stores the encoded request, which has had no effect.

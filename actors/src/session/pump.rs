@@ -15,7 +15,7 @@ use tokio_util::io::poll_read_buf;
 
 use super::entry::units;
 use super::large_requests::{LARGE_REQUEST_BYTES, take_read};
-use super::{Phase, SessionActor, backlog, handover, replica_link, replies, tracking};
+use super::{Phase, SessionActor, backlog, handover, pipeline, replica_link, replies, tracking};
 use crate::client::record::ClientRecord;
 use crate::client::window::{
     SlowRecorder, continue_expanding, is_within_read, take_largest_expanded, waits_for_client,
@@ -205,11 +205,13 @@ impl SessionActor {
             if !self.input.watch.is_readable(&self.io, cx) && self.input.backlog.bytes() == 0 {
                 return Ok(());
             }
-            match self.poll_read(cx) {
-                Poll::Ready(Ok(Some(data))) => self.take_requests(data),
-                Poll::Ready(Ok(None)) => {}
-                Poll::Ready(Err(reason)) => return Err(reason),
-                Poll::Pending => return Ok(()),
+            let is_between_pipelines = pipeline::is_complete(self);
+            let Poll::Ready(data) = self.poll_read(cx)? else { return Ok(()) };
+            if is_between_pipelines {
+                pipeline::begin_next(self);
+            }
+            if let Some(data) = data {
+                self.take_requests(data);
             }
         }
         // There may be more data, for which the socket does not wake the session again.

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use smallvec::smallvec;
 
 use super::entry::{compression, evalsha, holding, units};
-use super::{Phase, SessionActor, hot_keys, replica_link, tracking};
-use crate::client::window::{Settled, is_next_unchanged, take_largest_expanded};
+use super::{Phase, SessionActor, failures, hot_keys, replica_link, tracking};
+use crate::client::window::{is_next_unchanged, take_largest_expanded};
 use crate::io::WAITING_COPY_BYTES_MAX;
 use crate::message::client_error::CloseReason;
 use crate::message::reply::{Piece, PipedReply, RepliesFailed, Reply, ReplyBatch, SharedReply};
@@ -16,6 +16,7 @@ use crate::stats::slow_log::Stamps;
 /// Handles the messages that wait now. Returns whether the mailbox has to be read, or the reason to close the client.
 pub(super) fn take_all(session: &mut SessionActor) -> Result<bool, CloseReason> {
     let mut has_mail = false;
+    let mut failed = Vec::new();
     for _ in 0..session.client.replies.len() {
         match session.client.replies.pop() {
             Some(Reply::Batch(mut batch)) => {
@@ -29,9 +30,13 @@ pub(super) fn take_all(session: &mut SessionActor) -> Result<bool, CloseReason> 
                 session.worker.io.spares.replies.put_from_batch(batch.replies);
             }
             Some(Reply::Mail) => has_mail = true,
-            Some(reply) => take(session, reply)?,
+            Some(reply) => take(session, reply, &mut failed)?,
             None => break,
         }
+        write_pushes(session);
+    }
+    if !failed.is_empty() {
+        failures::settle_all(session, &failed)?;
         write_pushes(session);
     }
     Ok(has_mail)
@@ -47,22 +52,30 @@ pub(super) fn write_pushes(session: &mut SessionActor) {
     }
 }
 
-/// Handles any message. Not inlined, so that the code for batches stays small.
+/// Handles any message, or adds it to `failed`. Not inlined, so that the code for batches stays small.
 #[inline(never)]
-fn take(session: &mut SessionActor, reply: Reply) -> Result<(), CloseReason> {
+fn take(
+    session: &mut SessionActor,
+    reply: Reply,
+    failed: &mut Vec<RepliesFailed>,
+) -> Result<(), CloseReason> {
     match reply {
         Reply::Batch(batch) => take_batch(session, &batch),
         Reply::Piped(piped) => take_piped(session, piped)?,
         Reply::Shared(shared) => take_shared(session, *shared),
-        Reply::Failed(batch) => take_failures(session, batch)?,
+        Reply::Failed(batch) => failed.push(batch),
         Reply::Split(merges) => {
             for (ticket, merge) in merges {
                 session.window.plan_merge(ticket, merge);
             }
         }
-        Reply::Local(ticket, reply) => {
+        Reply::Local(ticket, mut reply) => {
             // The clock may be late, because the reply can come from another worker.
             session.worker.clock.refresh();
+            // ORDER: while a client whose EXEC has failed still counts as one that watches keys.
+            if reply.starts_with(b"-") {
+                reply = failures::check_error(session, ticket, reply);
+            }
             if session.client.record.runs_alone.replace(false) {
                 session.pushes.hold(false);
                 session.cancellable = None;
@@ -179,25 +192,5 @@ fn take_piped(session: &mut SessionActor, piped: PipedReply) -> Result<(), Close
     );
     worker.counters.client_bytes_out.add(sent as u64);
     session.client.record.progress_ms.set(worker.clock.now_ms());
-    Ok(())
-}
-
-fn take_failures(session: &mut SessionActor, batch: RepliesFailed) -> Result<(), CloseReason> {
-    session.stages.sent_unit.take_if(|sent| batch.failed.iter().any(|it| it.0 == sent.ticket));
-    let dialect = session.worker.commands.dialect();
-    session.window.stamp(batch.stamps);
-    for (ticket, part, failure) in batch.failed {
-        session.worker.counters.count_failed(failure);
-        let text = batch.text.as_deref().unwrap_or_else(|| failure.to_client(dialect));
-        let settled = session.window.settle_failed(ticket, part, text, &mut session.out);
-        if settled == Settled::Broken {
-            return Err(CloseReason::BrokenReply);
-        }
-    }
-    if session.worker.settings.config.session_break_on_failure {
-        session.close_reason = CloseReason::BreakOnFailure;
-        session.phase = Phase::Draining;
-    }
-    session.client.record.progress_ms.set(session.worker.clock.now_ms());
     Ok(())
 }

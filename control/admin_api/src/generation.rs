@@ -169,6 +169,9 @@ pub struct RegistrationStats {
     pub disk_problem: Option<String>,
     /// Why requests of its clients have just failed, by the address of the primary.
     pub refusals: BTreeMap<String, String>,
+    /// A warning if a client that uses blocking commands has recently got an error because of a server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queue_errors: Option<String>,
     /// Whether it has reached its limit of open files.
     pub is_out_of_files: bool,
     /// Its mode. `None` from versions without durable writes.

@@ -206,6 +206,7 @@ impl Registration {
             refusals: shared
                 .refusals
                 .causes(u64::try_from(shared.started.elapsed().as_millis()).unwrap_or(u64::MAX)),
+            queue_errors: shared.queue_errors.warning().map(str::to_owned),
             is_out_of_files: std::fs::File::open("/")
                 .is_err_and(|error| Errno::from_io_error(&error) == Some(Errno::MFILE)),
             disk_problem: self.disk_problem.as_ref().and_then(|problem| problem()),

@@ -2,7 +2,7 @@
 //!
 //! Bounds: one question to each server of the group at a time. A keeper ends when it has had no work for [`LONG_TIME`].
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use routing::BackendAddr;
 use routing::durability::REFUSALS_FIELD;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{Conn, Gate, Origin, Waiter};
+use super::{Conn, Gate, Origin, Unconfirmed, Waiter};
 use crate::backend_conn::{BackendRole, ConnMode, Target, connect};
 use crate::server_state::in_sync::Confirmers;
 use crate::worker::{BufferGauge, Shared, Worker};
@@ -98,12 +98,20 @@ pub(super) struct Keeper {
     goal: RefCell<Option<Position>>,
     /// The replicas for which it waits.
     awaited: RefCell<Vec<BackendAddr>>,
+    /// The current confirmation has found that the server has ended, or has been replaced.
+    is_primary_lost: Cell<bool>,
 }
 
 impl Keeper {
     pub(super) fn new(worker: Rc<Worker>, origin: Origin, gate: Rc<Gate>) -> Self {
-        let (goal, awaited) = Default::default();
-        Self { worker, origin, gate, goal, awaited }
+        Self {
+            worker,
+            origin,
+            gate,
+            goal: RefCell::default(),
+            awaited: RefCell::default(),
+            is_primary_lost: Cell::default(),
+        }
     }
 
     pub(super) async fn run(self) {
@@ -117,6 +125,7 @@ impl Keeper {
             while has_waiters() && gate.has_turn() {
                 // INVARIANT I-1: the goal is read after the replies have arrived.
                 self.goal.take();
+                self.is_primary_lost.set(false);
                 self.awaited.borrow_mut().clear();
                 let busy_gates = &worker.shared.in_sync.busy_gates;
                 busy_gates.fetch_add(1, Ordering::Relaxed);
@@ -152,7 +161,11 @@ impl Keeper {
         }
         let waited_us = since.elapsed().as_micros().try_into().unwrap_or(u64::MAX);
         worker.counters.confirmations.record(waited_us, 1);
-        finish(result == Some(true));
+        finish(match result {
+            Some(true) => Ok(()),
+            _ if self.is_primary_lost.get() => Err(Unconfirmed::PrimaryLost),
+            _ => Err(Unconfirmed::Other),
+        });
     }
 
     /// Without a lease, the dashboard changes the sets without this proxy. It sends the current ones before the next lease.
@@ -193,6 +206,7 @@ impl Keeper {
         let (server, run_id) = self.origin.clone();
         let has_successor = group.run_ids.contains_key(&group.primary);
         let has_restarted = run_id.is_some() && group.run_ids.get(&server) != run_id.as_ref();
+        self.is_primary_lost.set(has_restarted || group.primary != server);
         if has_restarted || group.refuses_writes || !(group.primary == server || has_successor) {
             return None;
         }
@@ -262,7 +276,10 @@ impl Keeper {
             match self.info(replica, Some(id), "replication").await {
                 Ok(info) if goal.is_in(&info) => break,
                 Ok(_) if count < EAGER_QUESTIONS => {}
-                Ok(info) if !is_linked(&info) && self.is_lost(group, &goal).await => return None,
+                Ok(info) if !is_linked(&info) && self.is_lost(group, &goal).await => {
+                    self.is_primary_lost.set(true);
+                    return None;
+                }
                 Ok(info) if info_field(&info, "master_replid") != Some(&goal.id) => {
                     goal = self.renewed(group, &goal).await.unwrap_or(goal);
                     sleep(PAUSE_MAX).await;
@@ -294,7 +311,10 @@ impl Keeper {
                     report(&self.worker, &server, format!("it does not confirm writes: {reply}"));
                     break;
                 }
-                Err(_) => break,
+                Err(_) => {
+                    self.is_primary_lost.set(true);
+                    break;
+                }
             }
         }
         self.goal.borrow().clone()

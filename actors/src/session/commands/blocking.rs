@@ -11,6 +11,8 @@
 //! | the host name leads to another server         | there                             |
 //! | a new process replaces the proxy              | there: see `session/interruption.rs` |
 //!
+//! A command whose primary is lost is never repeated, because that would hide a lost element: see `session/failures.rs`.
+//!
 //! Bounds: one blocking command per client, and [`REDIRECTED_TRIES_MAX`] refusals in a row.
 
 mod request;
@@ -26,6 +28,7 @@ use tokio::time::{Instant, timeout};
 use super::dedicated::open;
 use super::transaction::converted;
 use super::{Call, OnDisconnect};
+use crate::backend_conn::gate::Unconfirmed;
 use crate::client::blocked_clients::{Blocked, Unblock};
 use crate::message::client_error::RequestFailure;
 use crate::servers::{DedicatedConn, REDIRECTED_TRIES_MAX, Recall, Servers, failed};
@@ -94,7 +97,11 @@ impl Blocking {
         while let Some(mut conn) = self.connect().await? {
             conn.admit(self.request.is_write)?;
             let started = Instant::now();
-            let mut answer = self.attempt(&mut conn).await?;
+            let attempted = self.attempt(&mut conn).await;
+            if matches!(attempted, Err(RequestFailure::BackendLost)) && conn.has_successor() {
+                self.interruption.note_failover();
+            }
+            let mut answer = attempted?;
             if !answer.is_unblocked
                 && let Some(node) = conn.importing_node(&answer.reply)
             {
@@ -112,7 +119,12 @@ impl Blocking {
             } else {
                 conn.release();
             }
-            confirmation.await?;
+            if let Err(cause) = confirmation.await {
+                if cause == Unconfirmed::PrimaryLost {
+                    self.interruption.note_failover();
+                }
+                return Err(cause.to_failure(self.servers.worker()));
+            }
             let is_final = answer.is_by_client || !self.request.has_time();
             if self.is_refused(&answer.reply).await? {
                 // Otherwise no server may have looked at the keys yet.

@@ -273,7 +273,7 @@ async fn execute_dedicated(
         }
         executed => executed,
     };
-    finish(executed, queue).await
+    finish(servers, executed, queue).await
 }
 
 /// Executes a transaction that may have keys on several servers.
@@ -285,9 +285,10 @@ async fn execute_split(servers: &Servers, queue: &Queue) -> Result<Outcome, Requ
             Ok([only]) => {
                 let mut conn = servers.connect(only).await?;
                 match begun(servers, &mut conn, queue).await? {
-                    Some(answer) => Some(
-                        finish(Some(run_queue(servers, conn, answer, queue).await?), queue).await?,
-                    ),
+                    Some(answer) => {
+                        let executed = run_queue(servers, conn, answer, queue).await?;
+                        Some(finish(servers, Some(executed), queue).await?)
+                    }
                     None => None,
                 }
             }
@@ -302,6 +303,7 @@ async fn execute_split(servers: &Servers, queue: &Queue) -> Result<Outcome, Requ
 
 /// Releases the connection of a transaction, and waits for the in-sync replicas.
 async fn finish(
+    servers: &Servers,
     executed: Option<(DedicatedConn, Bytes)>,
     queue: &Queue,
 ) -> Result<Outcome, RequestFailure> {
@@ -318,7 +320,8 @@ async fn finish(
     if matches!(&answer[..], b"*-1\r\n" | b"_\r\n") {
         return Ok(Outcome::Changed);
     }
-    confirmation.await.map(|()| Outcome::Executed { answer, is_converting })
+    confirmation.await.map_err(|cause| cause.to_failure(servers.worker()))?;
+    Ok(Outcome::Executed { answer, is_converting })
 }
 
 /// Sends MULTI and, if the server accepts it, the transaction. Returns the last reply; `None` if the server does not

@@ -20,7 +20,7 @@ use crate::session::client_state::ClientState;
 use crate::session::commands::{self, Call, Effects};
 use crate::session::replica_reads::needs_primary;
 use crate::session::reply_writer::ReplyWriter;
-use crate::session::{SessionActor, authentication, hot_keys, tracking};
+use crate::session::{SessionActor, authentication, hot_keys, pipeline, tracking};
 use crate::stats::slow_log::{Stamps, wrapped};
 
 pub(super) const EXEC: LocalCommand = LocalCommand::Transaction(TransactionCommand::Exec);
@@ -76,6 +76,26 @@ impl Stage for WindowEntry {
             request.tag.may_be_large = unit.may_be_large;
         }
         request.ticket = session.window.enter(bytes, is_muted, request.tag);
+        Outcome::Continue
+    }
+}
+
+/// Counts the writes of the current pipeline.
+pub(super) struct PipelineWrites;
+
+impl Stage for PipelineWrites {
+    /// The fast path counts them itself.
+    #[inline]
+    fn may_skip(_: &SessionActor) -> bool {
+        true
+    }
+
+    #[inline]
+    fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
+        let planned = &request.planned;
+        if !matches!(planned.plan, Plan::Reject(_)) && pipeline::may_write(planned.command) {
+            session.pipeline.add_writes(1);
+        }
         Outcome::Continue
     }
 }

@@ -98,7 +98,7 @@ fn enter_series(
     let access = session.client.access(command.access(), worker.clock.now_ms());
     let reply = session.reply_sizes.expected(tag.may_be_large);
     let placement = worker.servers.placement.borrow();
-    let (slots, mut count) = (placement.of(session.client.record.database.get()), 0);
+    let (slots, mut count) = (placement.of(session.client.record.database.get()), 0_u32);
     let orders_reads = worker.servers.is_cluster && worker.settings.config.uses_cluster_replicas();
     loop {
         let (start, bytes) = (as_u32(position), as_u32(len));
@@ -137,6 +137,10 @@ fn enter_series(
             _ => break,
         }
     }
+    if !command.is_readonly() {
+        session.pipeline.add_writes(count);
+    }
+    let count = u64::from(count);
     worker.counters.count_calls(Some(command), count);
     filter.count(count);
     session.client.record.note_command(Some(command), &worker.shared.primary_losses);

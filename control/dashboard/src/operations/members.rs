@@ -202,6 +202,9 @@ fn reported_problems(addr: &str, stats: &Stats) -> Vec<Problem> {
     problems.extend(
         registration.placement_problem.iter().map(|text| quoted(ProblemKind::Placement, text)),
     );
+    if let Some(text) = &registration.queue_errors {
+        problems.push(quoted(ProblemKind::QueueErrors, text).warning());
+    }
     if registration.is_cut_off {
         let silent = registration.sightings.iter().find(|(_, sighting)| sighting.is_none());
         let server = silent.map_or("all servers", |(server, _)| server);

@@ -200,8 +200,8 @@ async fn commit(
         results.push(PartResult { server, is_converting, replies });
     }
     for (result, confirmation) in results.iter_mut().zip(confirmations) {
-        if let Err(failure) = confirmation.await {
-            result.replies = Err(PartFailure::Lost(failure));
+        if confirmation.await.is_err() {
+            result.replies = Err(PartFailure::Lost(RequestFailure::Unconfirmed));
         }
     }
     results
