@@ -211,6 +211,7 @@ impl Handler<Reply> for MigratorActor {
             Reply::Split(_)
             | Reply::Local(..)
             | Reply::Push(_)
+            | Reply::MessagesMissed
             | Reply::Invalidate(_)
             | Reply::RedirectBroken
             | Reply::Monitor(_)

@@ -94,6 +94,8 @@ pub struct ProxyOverview {
     pub abandoned_requests_total: u64,
     /// Reads that were sent again because their primary was lost.
     pub reads_repeated_total: u64,
+    /// How often the subscribers of a worker may have missed messages of a server.
+    pub subscription_gaps_total: u64,
     /// Memory of the process in bytes.
     pub resident_bytes: u64,
     /// Requests per command since the start.
@@ -321,6 +323,7 @@ fn overview(shared: &Shared, answers: Vec<Vec<BackendStatus>>) -> ProxyOverview 
         buffered_bytes: shared.buffered.bytes(),
         abandoned_requests_total: shared.sum(|counters| counters.abandoned_requests_total.value()),
         reads_repeated_total: shared.sum(|counters| counters.reads_repeated_total.value()),
+        subscription_gaps_total: shared.sum(|counters| counters.subscription_gaps_total.value()),
         requests_parked: shared.sum(|counters| counters.requests_parked.value()),
         parked_bytes: shared.sum(|counters| counters.parked_bytes.value()),
         resident_bytes: Usage::now().unwrap_or_default().vm_rss,

@@ -85,9 +85,6 @@ pub(crate) const REDIRECTED_TRIES_MAX: usize = 100;
 /// The errors of a node that does not have the slot, or not all of its keys.
 const REDIRECTIONS: [&[u8]; 3] = [b"MOVED ", b"ASK ", b"TRYAGAIN "];
 
-/// The time limit for a reply if `backend_recv_timeout` is disabled.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(3600);
-
 /// The servers of this proxy, from the view of one client.
 #[derive(Clone)]
 pub(crate) struct Servers {
@@ -409,8 +406,7 @@ impl Servers {
 
     /// The time limit for a reply on a connection of its own.
     pub(crate) fn reply_timeout(&self) -> Duration {
-        let limit = self.worker.settings.config.backend_recv_timeout;
-        if limit.is_zero() { REPLY_TIMEOUT } else { limit }
+        self.worker.reply_timeout()
     }
 
     /// Opens a connection to the server of a reservation, for this client alone.

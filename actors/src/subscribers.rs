@@ -15,7 +15,7 @@
 //! subscribes there ([`Subscribers::expect`]).
 //!
 //! A client receives messages from the moment on at which all reachable servers have confirmed its
-//! subscription. [`totals`] counts the subscriptions of all workers, for PUBLISH and PUBSUB.
+//! subscription. If it may have missed one, it is closed (`gap`). [`totals`] counts the subscriptions of all workers, for PUBLISH and PUBSUB.
 //!
 //! Bounds: one connection per server, and for a moment a second one. Each session limits its topics, and the bytes that its client has
 //! not read yet.
@@ -23,6 +23,7 @@
 pub(crate) mod client_topics;
 mod cluster;
 mod filter;
+mod gap;
 mod received;
 mod server_conn;
 mod succession;
@@ -239,13 +240,19 @@ impl Subscribers {
         let confirmations = self.add(client, reply_to, topics);
         let deadline = Instant::now() + CONFIRM_TIMEOUT;
         let mut has_confirmed_all = true;
-        for confirmation in confirmations {
-            match timeout_at(deadline, confirmation).await {
+        let mut late = Vec::new();
+        for mut confirmation in confirmations {
+            match timeout_at(deadline, &mut confirmation).await {
                 Ok(Ok(Some(error))) => return Err(error),
                 Ok(Ok(None)) => {}
                 // The server is not reachable.
-                Ok(Err(_)) | Err(_) => has_confirmed_all = false,
+                Ok(Err(_)) => has_confirmed_all = false,
+                Err(_) => late.push(confirmation),
             }
+        }
+        if !late.is_empty() {
+            has_confirmed_all = false;
+            net::spawn(Rc::clone(self).await_late(client, topics.to_vec(), late));
         }
         let state = &mut *self.state.borrow_mut();
         for topic in topics {
@@ -257,6 +264,16 @@ impl Subscribers {
             }
         }
         Ok(())
+    }
+
+    /// Waits for slow servers. One that recovers may execute a PUBLISH before the subscription.
+    async fn await_late(self: Rc<Self>, client: u64, topics: Vec<Topic>, late: Vec<Confirmation>) {
+        for confirmation in late {
+            // An error: the connection has ended, which is a gap for all clients, or its server has been replaced.
+            if confirmation.await.is_ok() {
+                return self.report_late_subscription(client, &topics);
+            }
+        }
     }
 
     /// Removes a client from a topic.

@@ -362,6 +362,12 @@ impl Worker {
         keys
     }
 
+    /// The time limit for a reply of a server; an hour if `backend_recv_timeout` is disabled.
+    pub(crate) fn reply_timeout(&self) -> Duration {
+        let limit = self.settings.config.backend_recv_timeout;
+        if limit.is_zero() { Duration::from_secs(3600) } else { limit }
+    }
+
     /// Whether clients see the failure of a server as they would see the restart of one Redis.
     pub(crate) fn disconnects_on_failure(&self) -> bool {
         self.settings.config.server_failures == config::ServerFailures::Disconnect

@@ -238,6 +238,7 @@ fn slot_states(text: &mut Exposition, view: &View) {
     text.single(&table::PARKED, view.overview.requests_parked);
     text.single(&table::ABANDONED_REQUESTS, view.overview.abandoned_requests_total);
     text.single(&table::READS_REPEATED, view.overview.reads_repeated_total);
+    text.single(&table::SUBSCRIPTION_GAPS, view.overview.subscription_gaps_total);
     text.single(&table::PARKED_BYTES, view.overview.parked_bytes);
 }
 

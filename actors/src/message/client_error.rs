@@ -340,6 +340,8 @@ pub enum CloseReason {
     BreakOnFailure,
     /// A server was lost with a request of the client: see `session/failures.rs`.
     ServerLost,
+    /// A subscriber may have missed a message: see `subscribers/gap.rs`.
+    MessagesMissed,
 }
 
 impl CloseReason {
@@ -364,6 +366,7 @@ impl CloseReason {
             Self::Suspended => "suspended",
             Self::BreakOnFailure => "break_on_failure",
             Self::ServerLost => "server_lost",
+            Self::MessagesMissed => "messages_missed",
         }
     }
 

@@ -73,6 +73,8 @@ pub enum Reply {
     Local(Ticket, Vec<u8>),
     /// A message of a subscription, encoded as an array of RESP2.
     Push(Bytes),
+    /// A subscriber may have missed a message, and must be closed.
+    MessagesMissed,
     /// Keys that the client has read have changed (CLIENT TRACKING).
     Invalidate(Invalidation),
     /// The client to which the messages about changed keys are redirected has disconnected.

@@ -133,6 +133,7 @@ impl Handler<Reply> for Answers {
             }
             Reply::Split(_) => debug_assert!(false, "the requests of the proxy are not split"),
             Reply::Push(_)
+            | Reply::MessagesMissed
             | Reply::Invalidate(_)
             | Reply::RedirectBroken
             | Reply::Monitor(_)

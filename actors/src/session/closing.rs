@@ -2,8 +2,8 @@
 //!
 //! Bounds: the client is closed after at most [`UNBLOCK_TIMEOUT_MS`], or [`LAST_REPLY_TIMEOUT_MS`].
 
-use super::SessionActor;
 use super::interruption::Cause;
+use super::{Phase, SessionActor};
 use crate::message::client_error::CloseReason;
 
 /// How long a server may take to unblock the command of a client that is closed.
@@ -43,6 +43,14 @@ pub(super) fn close_later(session: &mut SessionActor, reason: CloseReason) -> bo
     record.lingering_ms.set(Some(session.worker.clock.now_ms() + limit_ms));
     session.drain(reason);
     true
+}
+
+/// Closes a client that may have missed a message, after the replies to its requests in flight.
+pub(super) fn close_subscriber(session: &mut SessionActor) {
+    let is_closing = matches!(session.phase, Phase::Draining | Phase::Lingering);
+    if !is_closing && !close_later(session, CloseReason::MessagesMissed) {
+        session.drain(CloseReason::MessagesMissed);
+    }
 }
 
 /// Whether a client has lost its login before the replies to requests that it was allowed to send. They may be popped jobs.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use smallvec::smallvec;
 
 use super::entry::{compression, evalsha, holding, units};
-use super::{Phase, SessionActor, failures, hot_keys, replica_link, tracking};
+use super::{Phase, SessionActor, closing, failures, hot_keys, replica_link, tracking};
 use crate::client::window::{is_next_unchanged, take_largest_expanded};
 use crate::io::WAITING_COPY_BYTES_MAX;
 use crate::message::client_error::CloseReason;
@@ -94,6 +94,7 @@ fn take(
             session.pushes.add(&session.client.record, message);
         }
         Reply::Push(_) | Reply::Mail => {}
+        Reply::MessagesMissed => closing::close_subscriber(session),
         Reply::Invalidate(invalidation) => tracking::take_invalidation(session, &invalidation),
         Reply::RedirectBroken => tracking::report_broken_redirect(session),
         Reply::Monitor(line) => {

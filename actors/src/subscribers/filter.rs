@@ -11,6 +11,7 @@
 //! Bounds: one further connection to the server, and one question at a time.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use command::TopicKind;
 use net::client::within;
@@ -19,12 +20,15 @@ use routing::{BackendAddr, SlotId};
 
 use super::Subscribers;
 use super::received::Message;
-use super::server_conn::{ANSWER_TIMEOUT, Link, open};
+use super::server_conn::{Link, open};
 use super::succession::{Side, Succession};
 use crate::backend_conn::demotions;
 use crate::redirects::node_view::{CLUSTER_NODES, NodeView};
 use crate::server_state::slot_owners::Layout;
 use crate::stats::slow_log::BackendId;
+
+/// How long a node of a Redis Cluster may take to tell its slots.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A change of the role closes the connections of a server, so it may also close that of a question.
 const ROLE_QUESTIONS_MAX: usize = 3;

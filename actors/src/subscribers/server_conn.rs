@@ -2,8 +2,8 @@
 //!
 //! It speaks RESP2, which all servers know. Every request names one topic, so it has one reply: a
 //! confirmation or an error. Messages arrive between the replies. After a reconnect, the connection
-//! subscribes to all topics again; messages that the server published meanwhile are lost, as for every
-//! Redis client.
+//! subscribes to all topics again. Messages that the server has published meanwhile are lost: see `gap`. So the connection
+//! waits for a slow server as long as PUBLISH does.
 //!
 //! Bounds: changes wait only until the next write. A client waits for the confirmation of its changes.
 //! While the filter asks the server, the connection holds [`HELD_BYTES_MAX`] and reads no more.
@@ -16,7 +16,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use net::client::within;
+use net::client::{info_field, within};
 use net::{Backoff, ClientError, RedisClient};
 use routing::BackendAddr;
 use tokio::sync::{Notify, oneshot};
@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Subscribers;
 use super::filter::Filter;
+use super::gap::Gap;
 use super::received::Received;
 use super::succession::Succession;
 use super::topic::Topic;
@@ -34,13 +35,10 @@ use crate::stats::slow_log::BackendId;
 use crate::worker::Worker;
 
 /// The delays between attempts to connect.
-const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(2)];
+const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(500)];
 
 /// After this time without data, the server is asked for a reply.
 const IDLE_TIME: Duration = Duration::from_secs(5);
-
-/// How long the server may take for this reply, and for accepting a request.
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The bytes of the messages that one question to the server decides.
 const HELD_BYTES_MAX: usize = 1 << 20;
@@ -130,11 +128,19 @@ async fn run(subscribers: Rc<Subscribers>, addr: BackendAddr, link: Rc<Link>) {
     let [delay_min, delay_max] = RETRY_DELAYS;
     let mut backoff = Backoff::new(delay_min, delay_max);
     let worker = &subscribers.worker;
+    let mut gap: Option<Gap> = None;
+    let mut last_run_id = None;
     loop {
-        let error = match open(worker, &addr).await {
-            Ok(client) => {
+        let error = match open_identified(worker, &addr).await {
+            Ok((client, run_id)) => {
                 backoff.reset();
                 link.is_down.set(false);
+                if let Some(gap) = gap.take()
+                    && link.has_slots.get()
+                {
+                    gap.end(&subscribers, run_id.as_deref());
+                }
+                last_run_id = run_id;
                 subscribers.choose_source();
                 let mut conn = Conn {
                     subscribers: &subscribers,
@@ -148,9 +154,10 @@ async fn run(subscribers: Rc<Subscribers>, addr: BackendAddr, link: Rc<Link>) {
             }
             Err(error) => error,
         };
-        if !link.is_down.replace(true) && link.has_slots.get() {
-            slog::warn!(worker.log, "clients receive no messages from a server until it is connected again";
-                "backend" => %addr, "error" => %error);
+        link.is_down.set(true);
+        let gap = gap.get_or_insert_with(|| Gap::new(&subscribers, &addr, last_run_id.take()));
+        if link.has_slots.get() {
+            gap.note_failure(&subscribers, &error);
         }
         subscribers.choose_source();
         let delay = sleep(backoff.next_delay());
@@ -174,6 +181,21 @@ pub(super) async fn open(worker: &Worker, addr: &BackendAddr) -> Result<RedisCli
     Ok(client.with_reply_limit(config.session_output_bytes_max))
 }
 
+/// Opens a connection, and returns it with the run id of its server, if the server tells it.
+async fn open_identified(
+    worker: &Worker,
+    addr: &BackendAddr,
+) -> Result<(RedisClient, Option<Box<str>>), ClientError> {
+    let mut client = open(worker, addr).await?;
+    let run_id = match within(worker.reply_timeout(), client.info("server")).await {
+        Ok(info) => info_field(&info, "run_id").map(Box::from),
+        // Not every user may execute INFO.
+        Err(ClientError::Refused { .. }) => None,
+        Err(error) => return Err(error),
+    };
+    Ok((client, run_id))
+}
+
 /// An open connection.
 struct Conn<'s> {
     subscribers: &'s Subscribers,
@@ -192,6 +214,7 @@ impl Conn<'_> {
         for topic in self.subscribers.topics_of(self.id) {
             self.subscribe(&mut requests, topic, None);
         }
+        let reply_timeout = self.subscribers.worker.reply_timeout();
         let (mut read_at, mut has_pinged) = (Instant::now(), false);
         loop {
             for change in link.changes.take() {
@@ -208,13 +231,13 @@ impl Conn<'_> {
                 }
             }
             if !requests.is_empty() {
-                let sent = within(ANSWER_TIMEOUT, self.client.send(&requests)).await;
+                let sent = within(reply_timeout, self.client.send(&requests)).await;
                 if let Err(error) = sent {
                     return error;
                 }
                 requests = Vec::new();
             }
-            let patience = if has_pinged { IDLE_TIME + ANSWER_TIMEOUT } else { IDLE_TIME };
+            let patience = if has_pinged { IDLE_TIME + reply_timeout } else { IDLE_TIME };
             tokio::select! {
                 received = self.client.read_encoded() => match received {
                     Ok(received) => {
@@ -230,7 +253,7 @@ impl Conn<'_> {
                 () = link.added.notified() => {}
                 () = sleep_until(read_at + patience) => {
                     if has_pinged {
-                        return ClientError::Timeout(ANSWER_TIMEOUT);
+                        return ClientError::Timeout(reply_timeout);
                     }
                     has_pinged = true;
                     self.ping(&mut requests, Expected::Pong(None));

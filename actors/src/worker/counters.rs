@@ -69,6 +69,8 @@ pub struct WorkerCounters {
     pub abandoned_requests_total: Counter,
     /// Reads that were sent again because their primary was lost, since the start.
     pub reads_repeated_total: Counter,
+    /// How often subscribers may have missed messages of a server, since the start.
+    pub subscription_gaps_total: Counter,
     /// The estimated requests of each slot, since the start.
     pub slot_requests: Vec<Counter>,
     /// The counters of each command, by `CommandId`.
@@ -210,6 +212,7 @@ impl WorkerCounters {
             parked_bytes: Counter::default(),
             abandoned_requests_total: Counter::default(),
             reads_repeated_total: Counter::default(),
+            subscription_gaps_total: Counter::default(),
             slot_requests: (0..slots).map(|_| Counter::default()).collect(),
             commands: (0..commands.len()).map(|_| CommandCounters::default()).collect(),
             latency: std::array::from_fn(|_| Histogram::default()),

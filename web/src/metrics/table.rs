@@ -124,6 +124,8 @@ metrics! {
         "Held requests that were not sent because their clients had closed the connection.";
     READS_REPEATED: Counter, "keyway_reads_repeated_total", [],
         "Reads that were sent again because their primary was lost.";
+    SUBSCRIPTION_GAPS: Counter, "keyway_subscription_gaps_total", [],
+        "How often the subscribers of a worker may have missed messages of a server.";
     COORDINATOR_CONNECTED: Gauge, "keyway_coordinator_connected", [], "1 while the proxy is connected to the coordinator of its slots or its lease. The following metrics exist only if the proxy has a coordinator.";
     COORDINATOR_SESSION_AGE: Gauge, "keyway_coordinator_session_age_seconds", [], "Age of the session with the coordinator. Missing without a session.";
     COORDINATOR_SESSIONS: Counter, "keyway_coordinator_sessions_total", [], "Sessions with the coordinator. An increase means that a session was lost.";

@@ -1,0 +1,122 @@
+//! Closes the subscribers that may have missed a message, because a connection to a server has ended (decision 24).
+//!
+//! Applications take an open subscription for a proof that they have missed nothing, and reload their state after a reconnect.
+//!
+//! | after the gap, the server                       | the subscribers                                       |
+//! |-------------------------------------------------|-------------------------------------------------------|
+//! | is the same process, or that is unknown         | are closed                                            |
+//! | has restarted                                   | are closed with `server_failures = "disconnect"`      |
+//! | has been replaced                               | stay: they are subscribed on its successor            |
+//! | neither answers nor refuses, and is not replaced | are closed after `backend_recv_timeout`              |
+//!
+//! The dialects of other proxies only count the gap.
+
+use command::{Dialect, TopicKind};
+use net::ClientError;
+use routing::BackendAddr;
+use tokio::time::Instant;
+
+use super::topic::Topic;
+use super::{Member, Subscribers};
+use crate::message::reply::Reply;
+use crate::stats::slow_log::BackendId;
+
+/// The time in which a server has no connection.
+pub(super) struct Gap {
+    addr: BackendAddr,
+    server: BackendId,
+    /// That of the process before the gap, if it has told it.
+    run_id: Option<Box<str>>,
+    /// It was the node of a Redis Cluster that sent the messages of all nodes.
+    was_source: bool,
+    /// An attempt to connect has found no process.
+    was_refused: bool,
+    is_counted: bool,
+    /// When the subscribers are closed if the server is still silent. `None` after that.
+    deadline: Option<Instant>,
+}
+
+impl Gap {
+    /// `run_id` is that of the process to which the last connection has led.
+    pub(super) fn new(
+        subscribers: &Subscribers,
+        addr: &BackendAddr,
+        run_id: Option<Box<str>>,
+    ) -> Self {
+        let server = subscribers.worker.stats.backends.id_of(addr);
+        Self {
+            addr: addr.clone(),
+            server,
+            run_id,
+            was_source: subscribers.source.get() == Some(server),
+            was_refused: false,
+            is_counted: false,
+            deadline: Some(Instant::now() + subscribers.worker.reply_timeout()),
+        }
+    }
+
+    /// A server with slots has lost its connection, or has not accepted one.
+    pub(super) fn note_failure(&mut self, subscribers: &Subscribers, error: &ClientError) {
+        let worker = &subscribers.worker;
+        if !self.is_counted && !subscribers.state.borrow().topics.is_empty() {
+            self.is_counted = true;
+            worker.counters.subscription_gaps_total.add(1);
+            slog::warn!(worker.log, "clients receive no messages from a server until it is connected again";
+                "backend" => %self.addr, "error" => %error);
+        }
+        if error.is_connection_refused() {
+            self.was_refused = true;
+            return;
+        }
+        let has_waited =
+            matches!(error, ClientError::Timeout(time) if *time >= worker.reply_timeout());
+        if self.deadline.take_if(|deadline| has_waited || Instant::now() >= *deadline).is_some() {
+            self.close_subscribers(subscribers);
+        }
+    }
+
+    /// The server is connected again, and still has slots.
+    pub(super) fn end(self, subscribers: &Subscribers, run_id: Option<&str>) {
+        let has_restarted = match (self.run_id.as_deref(), run_id) {
+            (Some(before), Some(after)) => before != after,
+            _ => self.was_refused,
+        };
+        if !has_restarted || subscribers.worker.disconnects_on_failure() {
+            self.close_subscribers(subscribers);
+        }
+    }
+
+    fn close_subscribers(&self, subscribers: &Subscribers) {
+        let is_affected = |topic: &Topic| {
+            subscribers.needs(topic, self.server)
+                || (self.was_source && topic.kind != TopicKind::SlotChannel)
+        };
+        let topics = &mut subscribers.state.borrow_mut().topics;
+        for (_, members) in topics.iter_mut().filter(|(topic, _)| is_affected(topic)) {
+            members.is_confirmed = false;
+            members.clients.values_mut().for_each(|member| subscribers.report_gap(member));
+        }
+    }
+}
+
+impl Subscribers {
+    /// Closes a client whose subscription a server has confirmed only after the proxy had done that.
+    pub(super) fn report_late_subscription(&self, client: u64, topics: &[Topic]) {
+        self.worker.counters.subscription_gaps_total.add(1);
+        let state = &mut *self.state.borrow_mut();
+        for topic in topics {
+            let members = state.topics.get_mut(topic);
+            if let Some(member) = members.and_then(|members| members.clients.get_mut(&client)) {
+                self.report_gap(member);
+            }
+        }
+    }
+
+    /// The client receives none of the messages after the gap.
+    fn report_gap(&self, member: &mut Member) {
+        if member.is_active && self.worker.commands.dialect() == Dialect::Redis {
+            member.is_active = false;
+            member.reply_to.send(Reply::MessagesMissed);
+        }
+    }
+}
