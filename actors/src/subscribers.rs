@@ -24,6 +24,8 @@ pub(crate) mod client_topics;
 mod cluster;
 mod filter;
 mod gap;
+pub(crate) mod marker;
+mod overlap;
 mod received;
 mod server_conn;
 mod succession;
@@ -121,6 +123,9 @@ impl Subscribers {
         let is_new =
             |conn: &&ServerConn| servers.contains(&conn.addr) && !known.contains(&conn.addr);
         let confirm = |conn: &ServerConn| {
+            // A recently replaced primary repeats nothing any more.
+            conn.link.replaced_in.take();
+            conn.link.add(Change::Slots(self.worker.servers.slot_owners.layout()));
             let (confirmed, confirmation) = oneshot::channel();
             conn.link.add(Change::Confirm(confirmed));
             confirmation
@@ -194,21 +199,38 @@ impl Subscribers {
                 _ => {}
             }
         }
-        for conn in &new {
-            conn.link.replaced_in.take();
-        }
         let is_succession = !old.is_empty() && !new.is_empty() && !worker.servers.is_cluster;
         if is_succession {
-            let succession =
-                Rc::new(Succession::new(new.iter().map(|it| it.addr.clone()).collect()));
-            for conn in old {
-                conn.link.replaced_in.replace(Some(Rc::clone(&succession)));
-            }
-            for conn in new {
-                conn.link.successor_in.replace(Rc::downgrade(&succession));
-            }
+            self.begin_succession(&old, &new);
+        }
+        for conn in &new {
+            conn.link.replaced_in.take();
+            conn.link.is_announced.set(false);
         }
         is_succession
+    }
+
+    /// Lets the filters of the old and the new primaries remove the messages that both send.
+    fn begin_succession(self: &Rc<Self>, old: &[&ServerConn], new: &[&ServerConn]) {
+        let is_announced = new.iter().all(|conn| conn.link.is_announced.get());
+        let marker = (!is_announced).then(|| marker::new_topic(&self.worker));
+        let succession = Rc::new(Succession::new(marker));
+        for conn in old {
+            conn.link.replaced_in.replace(Some(Rc::clone(&succession)));
+        }
+        for conn in new {
+            conn.link.successor_in.replace(Rc::downgrade(&succession));
+        }
+
+        let servers = |conns: &[&ServerConn]| {
+            conns.iter().map(|conn| (conn.addr.clone(), Rc::clone(&conn.link))).collect()
+        };
+        net::spawn(overlap::end_with_marker(
+            Rc::clone(self),
+            succession,
+            servers(old),
+            servers(new),
+        ));
     }
 
     /// Closes connections that are not needed any more. Returns whether the task is done.
@@ -222,7 +244,8 @@ impl Subscribers {
         state.conns.retain(|conn| {
             let is_unused = !servers.contains(&conn.addr) || conn.link.is_outdated.get();
             conn.unused_since.set(is_unused.then(|| conn.unused_since.get().unwrap_or(now)));
-            state.is_following && !is_over(conn.unused_since.get())
+            state.is_following
+                && (!is_over(conn.unused_since.get()) || conn.link.overlaps.get() > 0)
         });
         !state.is_following
     }

@@ -14,7 +14,7 @@ use crate::client::record::ClientRecord;
 use crate::io::OutBuffer;
 use crate::message::client_error::text;
 use crate::message::reply::Ticket;
-use crate::subscribers::client_topics::switch::is_marker;
+use crate::subscribers::marker::is_marker;
 
 /// The start of a message about changed keys. The keys follow.
 const INVALIDATE: &[u8] = b"*2\r\n$10\r\ninvalidate\r\n";

@@ -1,7 +1,8 @@
 //! Decides which messages of one server reach the clients.
 //!
 //! * A keyspace notification only counts if its server serves the slot of the key (`slot_owners/layout.rs`).
-//! * A replaced primary may repeat the messages of its successor (`succession`).
+//! * A replaced primary may repeat the messages of its successor (`succession`). Its notifications do not count once it is a
+//!   replica: they are about the replicated form of a command, such as DEL for a key that has expired.
 //! * All nodes of a Redis Cluster send the other messages, and one of them counts (`cluster`).
 //!
 //! A message can be older than the slot table. So the connection sends PING after each update, and the former slots of the
@@ -146,15 +147,44 @@ impl<'s> Filter<'s> {
             return is_shown;
         }
         if let Some(succession) = self.replaced_in().filter(|_| self.is_replica()) {
-            let successors = &succession.successors;
-            let is_served =
-                |slot| successors.iter().any(|it| worker.servers.slot_owners.may_serve(it, slot));
-            return slot.is_none_or(|slot| is_served(slot) || self.had_in_table(slot))
-                && succession.is_first(Side::Old, encoded);
+            return self.accepts_of_replica(&succession, slot, encoded);
         }
         let succession = self.link.successor_in.borrow().upgrade();
         slot.is_none_or(|slot| self.has_in_table(slot) || self.had_in_table(slot))
-            && succession.is_none_or(|succession| succession.is_first(Side::New, encoded))
+            && succession.is_none_or(|succession| succession.accepts(Side::New, self.id, encoded))
+    }
+
+    /// The same for a replaced primary that is a replica now. `slot` is set for a notification.
+    fn accepts_of_replica(
+        &self,
+        succession: &Succession,
+        slot: Option<SlotId>,
+        encoded: &[u8],
+    ) -> bool {
+        // Before the reply to the PING after the update, it may have sent the message as a primary.
+        let may_be_own = self.replaced_in.is_none();
+        if slot.is_some_and(|slot| !may_be_own || !self.had_in_table(slot)) {
+            return false;
+        }
+        (may_be_own && succession.marker.is_none())
+            || succession.accepts(Side::Old, self.id, encoded)
+    }
+
+    /// Notes the marker that ends a succession. Returns false for other messages.
+    pub(super) fn take_marker(&self, message: &Message<'_>) -> bool {
+        let sides = [
+            (Side::Old, self.link.replaced_in.borrow().clone()),
+            (Side::New, self.link.successor_in.borrow().upgrade()),
+        ];
+        for (side, succession) in sides {
+            if let Some(succession) = succession
+                && succession.marker.as_ref() == Some(&message.topic)
+            {
+                succession.note_marker(side, self.id);
+                return true;
+            }
+        }
+        false
     }
 
     /// Set if the server may repeat the messages of a successor. It can do so before its reply to the PING after the update. But if

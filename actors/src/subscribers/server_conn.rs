@@ -75,6 +75,10 @@ pub(super) struct Link {
     pub(super) has_slots: Cell<bool>,
     /// Its address leads to another server now, to which there is another connection.
     pub(super) is_outdated: Cell<bool>,
+    /// It has confirmed all subscriptions before its server gets slots.
+    pub(super) is_announced: Cell<bool>,
+    /// The number of tasks that wait for it to send a marker, and keep it open: see `overlap`.
+    pub(super) overlaps: Cell<usize>,
     /// Set if other servers have replaced it.
     pub(super) replaced_in: RefCell<Option<Rc<Succession>>>,
     /// Set while the servers that it has replaced are connected.
@@ -144,17 +148,19 @@ async fn run(subscribers: Rc<Subscribers>, addr: BackendAddr, link: Rc<Link>) {
                 subscribers.choose_source();
                 let mut conn = Conn {
                     subscribers: &subscribers,
+                    link: &link,
                     id: worker.stats.backends.id_of(&addr),
                     filter: Filter::new(&subscribers, &link, &addr),
                     client,
                     expected: VecDeque::new(),
                     topics: HashSet::new(),
                 };
-                conn.serve(&link).await
+                conn.serve().await
             }
             Err(error) => error,
         };
         link.is_down.set(true);
+        link.is_announced.set(false);
         let gap = gap.get_or_insert_with(|| Gap::new(&subscribers, &addr, last_run_id.take()));
         if link.has_slots.get() {
             gap.note_failure(&subscribers, &error);
@@ -199,6 +205,7 @@ async fn open_identified(
 /// An open connection.
 struct Conn<'s> {
     subscribers: &'s Subscribers,
+    link: &'s Link,
     id: BackendId,
     filter: Filter<'s>,
     client: RedisClient,
@@ -209,7 +216,8 @@ struct Conn<'s> {
 
 impl Conn<'_> {
     /// Receives messages until the connection is lost.
-    async fn serve(&mut self, link: &Link) -> ClientError {
+    async fn serve(&mut self) -> ClientError {
+        let link = self.link;
         let mut requests = Vec::new();
         for topic in self.subscribers.topics_of(self.id) {
             self.subscribe(&mut requests, topic, None);
@@ -293,6 +301,7 @@ impl Conn<'_> {
     /// Handles a message or a reply. Returns false, and does nothing, if the filter has to ask the server first.
     fn receive(&mut self, received: &Bytes, has_asked: bool) -> bool {
         match Received::parse(received) {
+            Received::Message(message) if self.filter.take_marker(&message) => {}
             Received::Message(message) => {
                 if !has_asked && self.filter.must_ask(&message) {
                     return false;
@@ -343,7 +352,10 @@ impl Conn<'_> {
         let (topic, confirmed) = match self.expected.pop_front() {
             Some(Expected::Subscribed(topic, confirmed)) => (topic, confirmed),
             Some(Expected::Slots(layout)) => return self.filter.advance(layout),
-            Some(Expected::Pong(Some(confirmed))) => return drop(confirmed.send(None)),
+            Some(Expected::Pong(Some(confirmed))) => {
+                self.link.is_announced.set(!self.link.has_slots.get());
+                return drop(confirmed.send(None));
+            }
             Some(Expected::Pong(None) | Expected::Unsubscribed(_)) | None => return,
         };
         let error = reply

@@ -8,7 +8,7 @@
 //! new process:          subscribes to topics and markers ─► publishes the markers ─► delivers the messages after them
 //! ```
 //!
-//! Each marker has a channel that only these two use. Since Redis 7 it is a shard channel, which no pattern matches.
+//! Each marker has a channel that only these two use (`subscribers/marker.rs`).
 //! The nodes of a Redis Cluster have different orders for the messages that they pass on, so both processes must
 //! receive those from the same node.
 //!
@@ -30,24 +30,13 @@ use super::ClientTopics;
 use crate::client::handed_client::{HandedSubscriber, HandedSubscriptions, Marker};
 use crate::message::reply::{Reply, ReplyTo};
 use crate::stats::slow_log::BackendId;
+use crate::subscribers::marker::{self, REFUSED, SLOT_CHANNELS_SINCE, SUBSCRIBED, has_text};
 use crate::subscribers::topic::Topic;
 use crate::subscribers::{Subscribers, Tap};
 use crate::worker::random_hex;
 
 /// How long a process waits for the markers.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The beginning of the channels of markers.
-const MARKER_PREFIX: &str = "__keyway__:hand-over:";
-
-/// The text of a marker if the new process has subscribed.
-const SUBSCRIBED: &[u8] = b"keyway:subscribed";
-
-/// The text of a marker if the client has to stay.
-const REFUSED: &[u8] = b"keyway:refused";
-
-/// The first version of Redis with shard channels.
-const SLOT_CHANNELS_SINCE: u32 = 7;
 
 /// The most hash tags that are tried to find a slot of a node. They cover all slots.
 const TAGS_MAX: u32 = 1 << 17;
@@ -92,16 +81,6 @@ pub(crate) struct Switch {
     client: u64,
     topics: Vec<Topic>,
     divider: Rc<Divider>,
-}
-
-/// Whether a message is a marker that a pattern has matched.
-pub(crate) fn is_marker(message: &[u8]) -> bool {
-    (has_text(message, SUBSCRIBED) || has_text(message, REFUSED))
-        && memchr::memmem::find(message, MARKER_PREFIX.as_bytes()).is_some()
-}
-
-fn has_text(message: &[u8], text: &[u8]) -> bool {
-    message.strip_suffix(b"\r\n").is_some_and(|rest| rest.ends_with(text))
 }
 
 /// The side of the old process. `send` passes the subscriptions on. Returns when the session has all messages that
@@ -167,7 +146,7 @@ fn describe(client: &ClientTopics) -> Result<HandedSubscriptions, &'static str> 
     if client.bytes() + client.len() > TOPIC_BYTES_MAX {
         return Err("it has too many subscriptions");
     }
-    let name = format!("{MARKER_PREFIX}{}", random_hex());
+    let name = format!("{}{}", marker::PREFIX, random_hex());
     let mut markers = Vec::new();
     for conn in &subscribers.state.borrow().conns {
         if conn.link.is_down.get()
@@ -262,8 +241,7 @@ impl Switch {
     /// Publishes the markers. If a server refuses that, the old process waits for its marker without success.
     async fn publish(&self, send: impl AsyncFn(BackendAddr, Bytes), text: &[u8]) {
         for (server, topic) in &self.divider.markers {
-            let is_of_slot = topic.kind == TopicKind::SlotChannel;
-            let name: &[u8] = if is_of_slot { b"SPUBLISH" } else { b"PUBLISH" };
+            let name = marker::publish_command(topic);
             let mut request = Vec::new();
             resp::encode::request(&mut request, &[name, &topic.name, text]);
             if let Some(addr) = self.subscribers.worker.stats.backends.addr_of(*server) {
@@ -415,16 +393,5 @@ mod tests {
         assert_eq!(undivided, ("a1 c1 a2".into(), String::new(), Stage::Failed));
         let full = divide(Side::Old, 3, "a! a1 a2 b! a3");
         assert_eq!(full, ("a1 a2 a3".into(), String::new(), Stage::Failed));
-    }
-
-    #[test]
-    fn a_pattern_does_not_deliver_markers() {
-        let message = |channel: &str, text: &[u8]| {
-            let mut message = Vec::new();
-            resp::encode::request(&mut message, &[b"pmessage", b"*", channel.as_bytes(), text]);
-            is_marker(&message)
-        };
-        assert!(message(MARKER_PREFIX, SUBSCRIBED) && message(MARKER_PREFIX, REFUSED));
-        assert!(!message("news", SUBSCRIBED) && !message(MARKER_PREFIX, b"text"));
     }
 }

@@ -395,11 +395,16 @@ impl Control {
         });
     }
 
-    /// The servers on which proxies subscribe before any of them publishes there. In a planned promotion, the old primary repeats
-    /// those messages instead.
+    /// The servers on which proxies subscribe before any of them publishes there. In a planned promotion, that is only
+    /// after the change of the role: as a replica, the successor would repeat the messages of the old primary.
     fn next_primaries(&self, product: &Product) -> Vec<String> {
         let locked = product.groups().filter(|it| it.promoting.state == PromotingState::Prepared);
         let successors = locked.filter_map(|group| self.losses.successor(group.id));
-        product.switching_targets().into_iter().chain(successors).collect()
+        let promoted = product
+            .groups()
+            .filter(|group| group.promoting.state == PromotingState::Finished)
+            .filter(|group| product.used_groups().contains(&group.id))
+            .filter_map(|group| Some(group.servers.first()?.addr.clone()));
+        product.switching_targets().into_iter().chain(successors).chain(promoted).collect()
     }
 }

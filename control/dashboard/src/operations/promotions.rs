@@ -48,6 +48,9 @@ const LAST_BYTES_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for a dead primary to answer after all.
 const LAST_LOOK: Duration = Duration::from_millis(300);
 
+/// The time for the proxies to subscribe on the new primary. Each waits up to a second for it.
+const SUBSCRIPTION_TIMEOUT: Duration = Duration::from_millis(1500);
+
 /// The delay after an error.
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 
@@ -398,6 +401,11 @@ async fn complete(control: &Control, group: u16) -> Result<()> {
         };
         control.change(switched).await?;
         info!(control.log, "a replica was promoted"; "group" => group, "primary" => new);
+        if !is_failover {
+            // ORDER: all proxies subscribe on the new primary before any of them publishes there. One that does not answer
+            // is reported by the next update.
+            let _ = timeout(SUBSCRIPTION_TIMEOUT, control.send_settings()).await;
+        }
     }
     source_users::admit_new_primary(control, group).await;
     // ORDER: requests do not wait for the report, and a proxy that does not answer does not prevent it.

@@ -125,8 +125,6 @@ mod smoke {
         assign_all(&proxy, gate.addr());
         // Another proxy uses the new primary before this one has subscribed there.
         publish_and_expect(&mut publisher, &mut subscriber, "early");
-        publisher.text(&["SET", "early", "1"]);
-        expect(&mut subscriber, &message(events, "early"));
         gate.pass();
         wait_subscribed(&new);
         for number in 0..60 {
