@@ -27,7 +27,7 @@ are_in_sync() {
 }
 
 start_setup() {
-    local settings=('product_name = "demo"' 'failover = "on"')
+    local settings=('product_name = "demo"' 'failover = "on"' 'failover_hold = "12s"' 'server_failures = "disconnect"')
     page_port=$(keyway_port 18080 16000)
     settings+=("dashboard_listen = '127.0.0.1:$page_port'")
     if $tls; then

@@ -1,4 +1,4 @@
-//! The directory of `keyway setup`: format 1 of `site.toml`, and the folders of the machines with their edits.
+//! The directory of `keyway setup`: formats 1 and 2 of `site.toml`, and the folders of the machines with their edits.
 //!
 //! Its passwords and keys are throw-away ones, for loopback addresses. Its certificates expire, so no check reads their dates.
 
@@ -70,8 +70,7 @@ impl SiteDirectory {
 
     /// A copy of a recording. For `setup`, the operator has moved the directory.
     fn restore(recording: &Path) -> Self {
-        let site_file = read(&recording.join(SITE_FILE));
-        assert!(site_file.lines().any(|line| line == "format = 1"), "{site_file}");
+        assert!(matches!(format_of(recording), 1 | 2));
         let site = Self::new();
         copy_files(recording, &site.path());
         site
@@ -93,6 +92,12 @@ impl SiteDirectory {
         let text = read(&self.path().join(file));
         assert!(text.contains(expected), "no `{expected}` in `{file}`:\n{text}");
     }
+}
+
+fn format_of(dir: &Path) -> u32 {
+    let site_file = read(&dir.join(SITE_FILE));
+    let format = site_file.lines().find_map(|line| line.strip_prefix("format = "));
+    format.and_then(|number| number.parse().ok()).expect("a format")
 }
 
 fn replace_in(file: &Path, old: &str, new: &str) {
@@ -161,6 +166,10 @@ fn check_machine(recording: &Path, site: &SiteDirectory, host: &str) {
     }
     let folder = site.path().join(host);
     assert!(!read(&folder.join(SERVER_FILE)).contains(REMOVED_LINE));
+    // A site keeps its behaviour, also on a new machine.
+    for setting in ["server_failures", "failover_hold"] {
+        assert_eq!(read(&folder.join(SETTINGS_FILE)).contains(setting), format_of(recording) > 1);
+    }
     assert_eq!(read(&folder.join("etc/keyway/ca.crt")), read(&recording.join("ca.crt")));
     check_signed(recording, &folder.join(CERTIFICATE_FILE), [host, BALANCER]);
     if HOSTS.contains(&host) {
@@ -171,6 +180,7 @@ fn check_machine(recording: &Path, site: &SiteDirectory, host: &str) {
 /// Checks that the site has exactly these machines, and the recorded passwords, authority, keys, options and edits.
 fn check_site(recording: &Path, site: &SiteDirectory, hosts: &[&str]) {
     let dir = site.path();
+    assert_eq!(format_of(&dir), format_of(recording));
     for file in ["ca.crt", "ca.key", "admin.key", "client.url"] {
         assert_eq!(read(&dir.join(file)), read(&recording.join(file)), "{file}");
     }

@@ -54,7 +54,7 @@ proxy:
   drainSeconds: 10
   maxUnavailable: 1
   service: { type: ClusterIP, port: 6379, annotations: {} }
-  # Any settings of a proxy, except secrets.
+  # Any settings of a proxy, except secrets. A new release that is no cache has `server_failures: disconnect` by default.
   settings: { workers: 2, proxy_max_clients: 10000 }
   resources:
     requests: { cpu: 250m, memory: 128Mi }
@@ -74,6 +74,7 @@ dashboard:
     addresses: ""
   volume: { size: 1Gi, storageClass: "" }
   # Any settings of a dashboard, except secrets. With `valkey.enabled`, `failover` is "on" by default.
+  # A new release that is no cache has `failover_hold: 12s` by default.
   settings: {}
   resources:
     requests: { cpu: 100m, memory: 128Mi }

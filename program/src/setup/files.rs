@@ -17,6 +17,19 @@ const BACKUP_TIMES: [&str; 2] = ["03:00", "05:00"];
 /// For the unit of a cache's server.
 const WITHOUT_SNAPSHOT: &str = "# A synchronization may have left a snapshot, whose keys are outdated.\nExecStartPre=rm -f dump.rdb\n";
 
+/// For `keyway.toml`, unless the site is a cache. The hold must stay below the `tcp-ut` of the load balancer.
+const PATIENT_FAILOVER: &str = "\
+# Requests wait for the failover of a lost machine. Other failures look like the restart of one Redis.
+failover_hold = \"12s\"
+server_failures = \"disconnect\"
+";
+
+/// For `server.conf`.
+const QUICK_CRASH: &str = "\
+# After a crash, the test of the memory would keep the port open for seconds, and delay the failover.
+crash-memcheck-enabled no
+";
+
 /// The folder for the load balancer. No host can have this name.
 pub(super) const BALANCER_FOLDER: &str = "load_balancer";
 
@@ -168,6 +181,13 @@ fn of_machine(
         false => ("backup_scheduled = true\n", "appendonly yes\nmaxmemory-policy noeviction\n"),
     };
     let mut settings = values.fill(template!("keyway.toml")) + own + &logins(site);
+    let mut server_settings = values.fill(template!("server.conf")) + of_servers;
+    if site.has_failover_settings() {
+        server_settings += QUICK_CRASH;
+        if !site.is_cache {
+            settings += PATIENT_FAILOVER;
+        }
+    }
     if host.ip().is_none() {
         settings += "proxy_addr = \"0.0.0.0:19000\"\nadmin_addr = \"0.0.0.0:11080\"\ndashboard_listen = \"0.0.0.0:18080\"\n";
     }
@@ -188,7 +208,7 @@ fn of_machine(
     templates.extend(backup_time.map(|_| (timer, template!("keyway-backup-timer.conf"))));
     let others = [
         ("etc/keyway/keyway.toml", settings),
-        ("etc/keyway/server.conf", values.fill(template!("server.conf")) + of_servers),
+        ("etc/keyway/server.conf", server_settings),
         ("etc/keyway/ca.crt", site.authority.clone()),
         ("etc/keyway/own.crt", identity.certificate.clone()),
         ("etc/keyway/own.key", identity.key.clone()),

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::Host;
 use crate::cli::SetupArgs;
 
-pub(super) const FORMAT: u32 = 1;
+/// A site keeps the format in which it was created, and with it the settings that `setup` has written for it.
+pub(super) const FORMAT: u32 = 2;
 
 /// The first machines have the members of etcd.
 pub(super) const ETCD_MEMBERS: usize = 3;
@@ -191,6 +192,11 @@ impl Site {
             Machine { host: new.clone(), identity: Identity::default() };
         self.has_replaced_member |= place < Some(ETCD_MEMBERS);
         Ok(())
+    }
+
+    /// Whether it was created with the settings that let applications outlast a failover.
+    pub(super) fn has_failover_settings(&self) -> bool {
+        self.format >= 2
     }
 
     pub(super) fn hosts(&self) -> impl Iterator<Item = &Host> + Clone {

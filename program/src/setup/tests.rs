@@ -3,7 +3,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Parser as _;
-use config::{AnySettings, FailoverMode};
+use config::{AnySettings, FailoverMode, ServerFailures};
 use tempfile::TempDir;
 
 use crate::cli::{Cli, Command};
@@ -207,6 +207,21 @@ fn an_added_line_does_not_override_a_new_option_silently() {
     let (scene, name) = (Scene::new("a b c"), "b/etc/keyway/server.conf");
     std::fs::write(scene.path(name), scene.read(name) + "maxmemory 3gb\n").unwrap();
     assert!(scene.run("--memory 2gb").unwrap_err().contains(name));
+}
+
+#[test]
+fn applications_wait_for_a_failover_unless_the_site_is_a_cache() {
+    for (line, hold, failures) in
+        [("a b c", 12, ServerFailures::Disconnect), ("a b c --cache", 0, ServerFailures::Error)]
+    {
+        let scene = Scene::new(line);
+        let text = scene.read("a/etc/keyway/keyway.toml");
+        let loaded = AnySettings::load("keyway.toml", &text, &[], |_| Ok(String::new())).unwrap();
+        let AnySettings::Served(served) = loaded else { panic!("the file is not for serve") };
+        assert_eq!(served.dashboard.failover_hold.as_secs(), hold);
+        assert_eq!(served.proxy.server_failures, failures);
+        assert!(scene.read("a/etc/keyway/server.conf").contains("\ncrash-memcheck-enabled no\n"));
+    }
 }
 
 #[test]

@@ -165,6 +165,18 @@ securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true
 {{- end }}
 {{- end }}
 
+{{/*
+Not empty if the release gets the settings that let applications outlast a failover: it is new, or has had them before, and is no cache.
+Without access to the cluster, it may be an older release, which keeps its behaviour.
+*/}}
+{{- define "keyway.outlastsFailovers" -}}
+{{- $isCache := and .Values.valkey.enabled (hasPrefix "allkeys" (toString (get .Values.valkey.settings "maxmemory-policy"))) }}
+{{- if and (not $isCache) (lookup "v1" "ConfigMap" .Release.Namespace "") }}
+{{- $running := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-proxy" (include "keyway.name" .)) }}
+{{- if or (not $running) (dig "metadata" "annotations" "keyway/outlasts-failovers" "" $running) }}true{{ end }}
+{{- end }}
+{{- end }}
+
 {{/* A settings file, from the defaults of a component and the settings of the user: (list $ DEFAULTS SETTINGS) */}}
 {{- define "keyway.settings" -}}
 {{- $ := first . }}{{ $tls := $.Values.tls }}

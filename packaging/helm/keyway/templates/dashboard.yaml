@@ -10,6 +10,7 @@
 {{- $hosts := printf "%s, %s.%s, %s.%s.svc, %s" $service $service .Release.Namespace $service .Release.Namespace (include "keyway.dashboard" .) }}
 {{- $defaults := dict "admin_hosts" $hosts }}
 {{- if or .Values.valkey.enabled .Values.highAvailability }}{{ $_ := set $defaults "failover" "on" }}{{ end }}
+{{- if include "keyway.outlastsFailovers" . }}{{ $_ := set $defaults "failover_hold" "12s" }}{{ end }}
 {{- if $coordinator.name }}
 {{- $_ := set $defaults "coordinator_name" $coordinator.name }}
 {{- $_ := set $defaults "coordinator_addr" (required "dashboard.coordinator.addresses is required" $coordinator.addresses) }}

@@ -3,10 +3,13 @@
 {{- if and .Values.highAvailability (lt (int $proxy.replicas) 2) }}{{ fail "highAvailability needs proxy.replicas of 2 or more" }}{{ end }}
 {{- $defaults := dict "state_dir" "" }}
 {{- if .Values.auth.aclFileKey }}{{ $_ := set $defaults "acl_file" "/etc/keyway-users/users.acl" }}{{ end }}
+{{- $outlastsFailovers := include "keyway.outlastsFailovers" . }}
+{{- if $outlastsFailovers }}{{ $_ := set $defaults "server_failures" "disconnect" }}{{ end }}
 {{- $settings := include "keyway.settings" (list . $defaults $proxy.settings) }}
 apiVersion: v1
 kind: ConfigMap
 metadata: {{- include "keyway.metadata" (list . "proxy" "-proxy") | nindent 2 }}
+  annotations: { keyway/outlasts-failovers: {{ quote $outlastsFailovers }} }
 data:
   proxy.toml: | {{- $settings | indent 4 }}
 ---

@@ -65,6 +65,8 @@ spec:
           command: [valkey-server]
           args:
             {{- $all := dict "bind" "0.0.0.0" "protected-mode" "no" "dir" "/data" "replica-announce-ip" $host }}
+            {{- /* After a crash, the test of the memory would keep the port open for seconds, and delay the failover. */}}
+            {{- $_ := set $all "crash-memcheck-enabled" "no" }}
             {{- if $.Values.auth.serverKey }}
             {{- $all = merge $all (dict "requirepass" "$(REDISCLI_AUTH)" "masterauth" "$(REDISCLI_AUTH)") }}
             {{- end }}
