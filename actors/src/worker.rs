@@ -164,6 +164,12 @@ pub fn key_space(config: &Config) -> KeySpace {
 }
 
 impl Shared {
+    /// Whether clients see the failure of a server as they would see the restart of one Redis.
+    pub(crate) fn disconnects_on_failure(&self) -> bool {
+        self.settings.config.server_failures == config::ServerFailures::Disconnect
+            && self.commands.dialect() == command::Dialect::Redis
+    }
+
     /// The id that the next client gets.
     #[must_use]
     pub fn next_client_id(&self) -> u64 {
@@ -366,12 +372,6 @@ impl Worker {
     pub(crate) fn reply_timeout(&self) -> Duration {
         let limit = self.settings.config.backend_recv_timeout;
         if limit.is_zero() { Duration::from_secs(3600) } else { limit }
-    }
-
-    /// Whether clients see the failure of a server as they would see the restart of one Redis.
-    pub(crate) fn disconnects_on_failure(&self) -> bool {
-        self.settings.config.server_failures == config::ServerFailures::Disconnect
-            && self.commands.dialect() == command::Dialect::Redis
     }
 
     /// Parses a request again that was framed before, and calls `read` with its arguments.

@@ -114,6 +114,14 @@ pub(super) async fn connect(
         None => None,
     };
     let is_stale = match client.request(&[b"PING"]).await? {
+        // INVARIANT V-6: only the session knows whether its client may get LOADING.
+        Value::Error(reply)
+            if reply.starts_with("LOADING ")
+                && target.role == BackendRole::Primary
+                && shared.disconnects_on_failure() =>
+        {
+            return Err(ClientError::Restarted);
+        }
         Value::Error(reply) if is_server_state(&reply) => refuses_reads(reply.as_bytes()),
         Value::Error(reply) => {
             return Err(ClientError::Refused { command: "PING".to_owned(), reply });

@@ -129,7 +129,7 @@ pub(crate) enum Unconfirmed {
 impl Unconfirmed {
     /// The failure of the write. One Redis that is lost would have closed its connection.
     pub(crate) fn to_failure(self, worker: &Worker) -> RequestFailure {
-        if self == Self::PrimaryLost && worker.disconnects_on_failure() {
+        if self == Self::PrimaryLost && worker.shared.disconnects_on_failure() {
             RequestFailure::BackendLost
         } else {
             RequestFailure::Unconfirmed

@@ -24,6 +24,7 @@ use super::{Phase, SessionActor};
 use crate::client::window::Settled;
 use crate::message::client_error::{CloseReason, RequestFailure};
 use crate::message::reply::{RepliesFailed, Ticket};
+use crate::stats::refusals::state_error;
 
 /// Commands that remove what they return, apart from the blocking ones.
 const POPS: [&str; 10] = [
@@ -150,7 +151,15 @@ pub(super) fn settle_all(
 /// Checks the error of a command that has used servers itself, such as a blocking command or EXEC. Returns the reply for
 /// the client.
 #[cold]
-pub(super) fn check_error(session: &mut SessionActor, ticket: Ticket, error: Vec<u8>) -> Vec<u8> {
+pub(super) fn check_error(
+    session: &mut SessionActor,
+    ticket: Ticket,
+    mut error: Vec<u8>,
+) -> Vec<u8> {
+    // INVARIANT V-6 also holds for the LOADING of a server.
+    if state_error(&error) == Some("LOADING") && session.worker.shared.disconnects_on_failure() {
+        error = format!("-{}\r\n", RequestFailure::BackendDown).into_bytes();
+    }
     let Some(failure) = RequestFailure::of_reply(&error) else { return error };
     note_failure(session, ticket, failure);
     let has_failover = session.client.blocking.as_ref().is_some_and(|last| last.take_failover());
@@ -179,7 +188,9 @@ fn note_failure(session: &mut SessionActor, ticket: Ticket, failure: RequestFail
 
 fn answer(session: &SessionActor, ticket: Ticket, failure: RequestFailure) -> Answer {
     let wanted = answer_of_restart(failure, Kind::of_request(session, ticket));
-    if session.worker.disconnects_on_failure() && is_allowed(session, ticket, failure, wanted) {
+    if session.worker.shared.disconnects_on_failure()
+        && is_allowed(session, ticket, failure, wanted)
+    {
         wanted
     } else {
         Answer::Error
@@ -213,7 +224,7 @@ fn report_error(session: &SessionActor, ticket: Ticket, failure: RequestFailure)
     let worker = &session.worker;
     if session.client.blocking.is_some()
         && worker.commands.dialect() == Dialect::Redis
-        && !worker.disconnects_on_failure()
+        && !worker.shared.disconnects_on_failure()
         && answer_of_restart(failure, Kind::of_request(session, ticket)) != Answer::Error
     {
         worker.shared.queue_errors.note(&worker.log, failure);

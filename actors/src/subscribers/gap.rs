@@ -81,7 +81,7 @@ impl Gap {
             (Some(before), Some(after)) => before != after,
             _ => self.was_refused,
         };
-        if !has_restarted || subscribers.worker.disconnects_on_failure() {
+        if !has_restarted || subscribers.worker.shared.disconnects_on_failure() {
             self.close_subscribers(subscribers);
         }
     }
