@@ -18,6 +18,7 @@ mod compression;
 mod connection_state;
 mod credentials;
 mod dialects;
+mod disconnects;
 mod disorder;
 mod entry_paths;
 mod executors;

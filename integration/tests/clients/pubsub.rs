@@ -3,6 +3,7 @@
 //!
 //! The replies to single requests are compared with those of a server in the matrix tests.
 
+mod gaps;
 mod promotions;
 
 use integration::raw_client::{RawClient, encode};

@@ -4,6 +4,7 @@
 
 mod deadlines;
 mod distant_replicas;
+mod hanging_primaries;
 mod held_replies;
 mod power_failures;
 mod refusals;

@@ -3,10 +3,12 @@
 //! Proxies do not switch at the same moment. So the target must have the subscriptions before any proxy publishes there:
 //! before the last marker of the copy, which its source receives while all proxies hold the slots.
 
+use std::time::Duration;
+
 use integration::moves::{KeptProxy, order, to, wait_state};
 use integration::ports::free_port;
 use integration::raw_client::encode;
-use integration::{DEADLINE, KeywayDashboard, KeywayProxy, RawClient, RedisServer};
+use integration::{DEADLINE, Deadline, KeywayDashboard, KeywayProxy, RawClient, RedisServer};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -74,6 +76,46 @@ fn proxies_switch_their_own_slots_after_the_subscriptions() {
         let id = order(&mut admin, &to(&target, "0-1023", &[second.admin_addr()], json!({})));
         wait_state(&mut admin, id, "done");
     });
+}
+
+/// A replica notifies DEL for an expiry, and SET for INCRBYFLOAT.
+#[test]
+fn a_planned_promotion_notifies_each_event_once_and_no_other() {
+    let options = RedisServer::options().option("notify-keyspace-events", "EA");
+    let old = options.clone().start();
+    let new = options.replica_of(&old).start();
+    new.wait_for_writes_of(&old);
+    let dir = TempDir::new().expect("make a folder");
+    let dashboard = KeywayDashboard::with_failover(dir.path(), None, &[]);
+    dashboard.add_servers(&[old.addr()]);
+    let proxies = [proxy_of(&dashboard), proxy_of(&dashboard)];
+    let mut writer = proxies[0].client();
+    let mut subscriber = proxies[1].client();
+    subscriber.command(&["PSUBSCRIBE", "__keyevent@0__:*"]);
+    let mut check_event = |number: usize| {
+        let key = format!("key:{number}");
+        assert_eq!(writer.text(&["INCRBYFLOAT", &key, "1"]), "$1\r\n1\r\n");
+        let event = String::from_utf8(subscriber.read_reply()).expect("text");
+        assert!(
+            event.contains(":incrbyfloat") && event.ends_with(&format!("{key}\r\n")),
+            "{event}"
+        );
+    };
+
+    let mut numbers = 0..;
+    std::thread::scope(|scope| {
+        let order = json!({"order": "promote", "group": 1, "addr": new.addr()});
+        let dashboard = &dashboard;
+        let promotion = scope.spawn(move || dashboard.expect(&order));
+        while !promotion.is_finished() {
+            check_event(numbers.next().expect("a number"));
+        }
+        let end = Deadline::after(Duration::from_secs(3));
+        while end.remaining().is_some() {
+            check_event(numbers.next().expect("a number"));
+        }
+    });
+    assert_eq!(old.info("replication", "master_link_status").as_deref(), Some("up"));
 }
 
 /// The former target would repeat the messages of its new primary.

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use integration::admin::online_over;
 use integration::fake_server::{CLOSE, FakeServer};
 use integration::gate::Gate;
-use integration::wait::{DEADLINE, wait_until};
+use integration::wait::{DEADLINE, let_pass, wait_until};
 use integration::{KeywayProxy, RawClient, RedisServer};
 use serde_json::{Value, json};
 
@@ -104,6 +105,39 @@ fn equal_messages_of_two_primaries_are_no_duplicates() {
     for server in [&new, &old, &old, &new] {
         publish_and_expect(&mut server.client(), &mut subscriber, "same");
     }
+}
+
+/// The new primary has sent a message that only equals an earlier one, and the copy of the old primary is late.
+#[test]
+fn an_equal_message_is_not_lost_at_the_end_of_the_overlap() {
+    let new = RedisServer::start();
+    let old = RedisServer::options().replica_of(&new).start();
+    old.wait_for_writes_of(&new);
+    let (mut old_gate, mut new_gate) = (Gate::before(old.addr()), Gate::before(new.addr()));
+    let proxy = online_over(&old, KeywayProxy::options());
+    assign_all(&proxy, old_gate.addr());
+    let mut subscriber = subscribed(&proxy, &["SUBSCRIBE", "news"]);
+    let mut publisher = new.client();
+    new_gate.freeze();
+    assign_all(&proxy, new_gate.addr());
+    publish_and_expect(&mut publisher, &mut subscriber, "same");
+
+    old_gate.freeze();
+    new_gate.pass();
+    wait_subscribed(&new);
+    publisher.text(&["PUBLISH", "news", "same"]);
+    let_pass(Duration::from_secs(4));
+    old_gate.pass();
+    expect(&mut subscriber, &message("news", "same"));
+    wait_until("the overlap has ended", DEADLINE, || {
+        let reply = old.client().text(&["PUBSUB", "NUMSUB", "news"]);
+        if reply.ends_with(":0\r\n") { Ok(()) } else { Err(reply) }
+    });
+    for text in ["same", "last"] {
+        publish_and_expect(&mut publisher, &mut subscriber, text);
+    }
+    // Before the gates close.
+    drop(proxy);
 }
 
 mod smoke {

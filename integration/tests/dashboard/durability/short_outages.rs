@@ -12,9 +12,9 @@ use serde_json::json;
 
 use super::scene::{Scene, ask, tagged};
 
-const NO_TIMER: (&str, &str) = ("KEYWAY_DASHBOARD_FAILOVER_AFTER", "10m");
-const EARLY: (&str, &str) = ("KEYWAY_DASHBOARD_FAILOVER_EARLY", "on");
-const LONG_HOLD: (&str, &str) = ("KEYWAY_DASHBOARD_FAILOVER_HOLD", "10s");
+pub(super) const NO_TIMER: (&str, &str) = ("KEYWAY_DASHBOARD_FAILOVER_AFTER", "10m");
+pub(super) const EARLY: (&str, &str) = ("KEYWAY_DASHBOARD_FAILOVER_EARLY", "on");
+pub(super) const LONG_HOLD: (&str, &str) = ("KEYWAY_DASHBOARD_FAILOVER_HOLD", "10s");
 
 /// Longer than an early failover takes.
 const EARLY_TIME: Duration = Duration::from_secs(2);
@@ -22,9 +22,9 @@ const EARLY_TIME: Duration = Duration::from_secs(2);
 /// A client that waits so long before it closes its connection has given up.
 const PATIENCE: Duration = Duration::from_millis(300);
 
-const NOT_SENT: &str = "-ERR backend is down, the request was not sent";
+pub(super) const NOT_SENT: &str = "-ERR backend is down, the request was not sent";
 
-fn start_with(mode: &str, variables: &[(&str, &str)], server: RedisOptions) -> Scene {
+pub(super) fn start_with(mode: &str, variables: &[(&str, &str)], server: RedisOptions) -> Scene {
     note_fault();
     let options = KeywayProxy::options().workers(2);
     let scene = Scene::with_variables(mode, variables, options, [server.clone(), server]);
@@ -32,7 +32,7 @@ fn start_with(mode: &str, variables: &[(&str, &str)], server: RedisOptions) -> S
     scene
 }
 
-fn start(mode: &str) -> Scene {
+pub(super) fn start(mode: &str) -> Scene {
     start_with(mode, &[NO_TIMER, EARLY, LONG_HOLD], RedisServer::options())
 }
 
@@ -50,7 +50,7 @@ pub(super) fn wait_holds(scene: &Scene, proxy: &KeywayProxy) {
 }
 
 /// Kills the first primary, and waits until the proxy has noticed that.
-fn kill(scene: &mut Scene) {
+pub(super) fn kill(scene: &mut Scene) {
     scene.servers[0].kill();
     let addr = scene.servers[0].addr().to_string();
     wait_until("both workers have lost the primary", DEADLINE, || {
@@ -60,7 +60,7 @@ fn kill(scene: &mut Scene) {
     });
 }
 
-fn wait_parked(scene: &Scene, count: u64) {
+pub(super) fn wait_parked(scene: &Scene, count: u64) {
     let mut admin = AdminClient::connect(scene.proxy.admin_addr(), "");
     wait_until("the requests are held", DEADLINE, || {
         let parked = admin.get("/keyway/stats").json()["requests_parked"].clone();
@@ -68,11 +68,11 @@ fn wait_parked(scene: &Scene, count: u64) {
     });
 }
 
-fn replies(client: &mut RawClient, count: usize) -> String {
+pub(super) fn replies(client: &mut RawClient, count: usize) -> String {
     String::from_utf8(client.read_replies(count)).unwrap().replace("\r\n", " ")
 }
 
-fn wait_primary(scene: &Scene, server: usize) {
+pub(super) fn wait_primary(scene: &Scene, server: usize) {
     let addr = json!(scene.servers[server].addr());
     scene.wait("it is the primary", |it| it["groups"][0]["servers"][0]["addr"] == addr);
 }
@@ -334,20 +334,23 @@ mod smoke {
         });
         scene.dashboard.freeze();
         kill(&mut scene);
-        assert!(replies(&mut blocked, 1).contains("may have been executed"));
-        blocked.send(tagged("BLPOP {x}list 0\r\n"));
+        blocked.expect_closed();
+        let mut blocked = scene.send("BLPOP {x}list 0");
+        let (mut publisher, mut counter) =
+            (scene.send("PUBLISH {x}news 1"), scene.send("KEYS *old"));
         watching.send(tagged("MULTI\r\nSET {x}w 1\r\nEXEC\r\n"));
         let mut pipeline =
             scene.send("INCR {x}old;INCR {x}old;MSET {x}old 5 {y}a 1;GET {y}a;INCR {x}old");
         let mut transaction = scene.send("MULTI;INCR {x}t;EXEC");
         wait_parked(&scene, 1);
-        assert_eq!(scene.ask("PUBLISH {x}news 1"), NOT_SENT);
         assert_eq!(scene.ask("SET {y}b 1"), "+OK");
 
         scene.dashboard.thaw();
         assert_eq!(replies(&mut pipeline, 5), ":2 :3 +OK $1 1 :6 ");
         assert_eq!(replies(&mut transaction, 3), "+OK +QUEUED *1 :1 ");
         assert!(replies(&mut blocked, 1).ends_with("job "));
+        assert_eq!(replies(&mut publisher, 1), ":0 ");
+        assert!(replies(&mut counter, 1).ends_with("old "));
         assert_eq!(replies(&mut watching, 3), "+OK +QUEUED *-1 ");
         wait_primary(&scene, 1);
     }
