@@ -7,7 +7,7 @@ sys.path.insert(0, f"{sys.prefix}/older")
 
 from arq import create_pool, run_worker
 from arq.connections import RedisSettings
-from events import PORT, note, run
+from events import HOST, PORT, note, run
 
 
 async def job(_context, number, data):
@@ -20,7 +20,7 @@ def send(number, data):
     assert any(attempts)
 
 
-loop, settings = asyncio.new_event_loop(), RedisSettings("127.0.0.1", PORT)
+loop, settings = asyncio.new_event_loop(), RedisSettings(HOST, PORT)
 asyncio.set_event_loop(loop)
 pool = loop.run_until_complete(create_pool(settings))
 run(send, lambda: run_worker({"functions": [job], "redis_settings": settings}))

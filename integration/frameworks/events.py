@@ -5,9 +5,10 @@ import os
 import sys
 import time
 
+HOST = os.environ["HOST"]
 PORT = int(os.environ["PORT"])
 FIRST = int(os.environ["FIRST"])
-URL = f"redis://127.0.0.1:{PORT}/0"
+URL = f"redis://{HOST}:{PORT}/0"
 
 
 def note(*words):

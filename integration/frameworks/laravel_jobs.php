@@ -5,7 +5,7 @@ require "Illuminate/Queue/autoload.php";
 require "Illuminate/Redis/autoload.php";
 
 $container = new Illuminate\Container\Container();
-$settings = ["options" => ["prefix" => "laravel_database_"], "default" => ["host" => "127.0.0.1", "port" => (int) getenv("PORT")]];
+$settings = ["options" => ["prefix" => "laravel_database_"], "default" => ["host" => getenv("HOST"), "port" => (int) getenv("PORT")]];
 $queue = new Illuminate\Queue\RedisQueue(new Illuminate\Redis\RedisManager($container, "phpredis", $settings));
 $queue->setContainer($container);
 $names = ["default", "mail", "video"];

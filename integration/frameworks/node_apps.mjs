@@ -6,7 +6,7 @@ import { appendFileSync, existsSync } from "node:fs";
 import { setTimeout } from "node:timers/promises";
 
 const [name, role] = process.argv.slice(2);
-const connection = { host: "127.0.0.1", port: Number(process.env.PORT) };
+const connection = { host: process.env.HOST, port: Number(process.env.PORT) };
 const note = (...words) => appendFileSync("events", `${words.join(" ")}\n`);
 const ioredis = async () => new (await import("ioredis")).default(connection);
 

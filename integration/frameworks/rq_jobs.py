@@ -2,7 +2,7 @@
 
 import time
 
-from events import PORT, run
+from events import HOST, PORT, run
 from redis import Redis
 from rq import Queue, Worker
 
@@ -14,5 +14,5 @@ def send(number, data):
 
 
 if __name__ == "__main__":
-    queue = Queue(connection=Redis("127.0.0.1", PORT))
+    queue = Queue(connection=Redis(HOST, PORT))
     run(send, lambda: Worker([queue], connection=queue.connection).work())

@@ -2,7 +2,7 @@
 // The sessions of PHP with phpredis, with locks. See README.md.
 
 ini_set("session.save_handler", "redis");
-ini_set("session.save_path", "tcp://127.0.0.1:" . getenv("PORT"));
+ini_set("session.save_path", "tcp://" . getenv("HOST") . ":" . getenv("PORT"));
 ini_set("redis.session.locking_enabled", "1");
 
 for ($number = (int) getenv("FIRST"); !file_exists("stop"); $number++) {

@@ -1,6 +1,6 @@
 # Sidekiq with two queues. See README.md.
 
-ENV["REDIS_URL"] = "redis://127.0.0.1:#{ENV.fetch("PORT")}/0"
+ENV["REDIS_URL"] = "redis://#{ENV.fetch("HOST")}:#{ENV.fetch("PORT")}/0"
 require "sidekiq"
 require "sidekiq/api"
 

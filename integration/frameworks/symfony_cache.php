@@ -4,7 +4,7 @@
 require "Symfony/Component/Cache/autoload.php";
 
 $redis = new Redis();
-$redis->connect("127.0.0.1", (int) getenv("PORT"));
+$redis->connect(getenv("HOST"), (int) getenv("PORT"));
 $cache = new Symfony\Component\Cache\Adapter\RedisTagAwareAdapter($redis, "x7Gk2mQp9a");
 
 for ($number = (int) getenv("FIRST"); !file_exists("stop"); $number++) {

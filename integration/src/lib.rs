@@ -20,6 +20,7 @@
 //! * [`history`]: records the replies of clients and checks that they are consistent.
 //! * [`workload`]: clients that create such histories.
 //! * [`counter`]: a client that writes all the time, and records what was acknowledged.
+//! * [`frameworks`]: job queues and other applications, which are [`programs`] in other languages.
 //! * [`zookeeper`]: a real ZooKeeper, an ensemble of three, and a client.
 //! * [`old_dashboard`]: a dashboard of Codis 1.9, Codis 2.0 or RebornDB.
 //! * [`product`]: such a product with two groups.
@@ -45,6 +46,7 @@ pub mod dashboard;
 pub mod disk;
 pub mod etcd;
 pub mod fake_server;
+pub mod frameworks;
 pub mod gate;
 pub mod groups;
 pub mod hand_over;
@@ -58,6 +60,7 @@ pub mod old_dashboard;
 pub mod ports;
 pub mod process;
 pub mod product;
+pub mod programs;
 pub mod proxy;
 pub mod random;
 pub mod raw_client;

@@ -3,10 +3,10 @@
 //! The programs are in `integration/clients/`, and its script `install` installs the libraries.
 
 use std::fs::{self, File};
-use std::path::PathBuf;
 use std::process::Command;
 
 use integration::process::Process;
+use integration::programs::{node_in, python_in};
 use integration::wait::{DEADLINE, wait_until};
 use integration::{KeywayProxy, RedisServer};
 use tempfile::NamedTempFile;
@@ -14,35 +14,12 @@ use tempfile::NamedTempFile;
 const FEATURES: [&str; 7] =
     ["connection", "types", "pipeline", "transaction", "blocking", "large_values", "reconnect"];
 
-/// The folder in which the libraries for a folder of programs are installed.
-fn libraries(programs: &str) -> PathBuf {
-    // target/<profile>/deps/<test> -> target/client-programs
-    let test = std::env::current_exe().expect("find the test");
-    let name = if programs == "clients" { "client-programs" } else { programs };
-    let folder = test.ancestors().nth(3).expect("the target folder").join(name);
-    assert!(folder.exists(), "run integration/clients/install, which creates {}", folder.display());
-    folder
-}
-
 pub(crate) fn python(program: &str) -> Command {
     python_in("clients", program)
 }
 
-pub(crate) fn python_in(programs: &str, program: &str) -> Command {
-    let mut command = Command::new(libraries(programs).join("python/bin/python"));
-    command.arg("-B").arg(format!("{}/{programs}/{program}", env!("CARGO_MANIFEST_DIR")));
-    command
-}
-
 pub(crate) fn node(program: &str) -> Command {
     node_in("clients", program)
-}
-
-pub(crate) fn node_in(programs: &str, program: &str) -> Command {
-    let mut command = Command::new("node");
-    command.args(["--preserve-symlinks", "--preserve-symlinks-main"]);
-    command.arg(libraries(programs).join("node").join(program));
-    command
 }
 
 /// Runs a program against a proxy with this number of servers. It must succeed, also if it asks for a
