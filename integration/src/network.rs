@@ -3,7 +3,8 @@
 //! ```text
 //!  the test, 127.0.0.1 ── bridge ─┬─ machine 0, 127.0.0.10
 //!                                 ├─ machine 1, 127.0.0.11
-//!                                 └─ machine 2, 127.0.0.12
+//!                                 ├─ machine 2, 127.0.0.12
+//!                                 └─ the load balancer, 127.0.0.13
 //! ```
 //! [`isolated`] repeats the test in new namespaces, so nothing changes the network of the real machine, and all processes end
 //! with the test. That needs root or unprivileged user namespaces. The test itself always reaches all machines.
@@ -18,6 +19,9 @@ use crate::wait::{DEADLINE, wait_until};
 
 /// The number of machines.
 pub const MACHINES: usize = 3;
+
+/// The index of a further host, for a load balancer.
+pub const BALANCER: usize = MACHINES;
 
 /// Set in the process that runs in the new namespaces.
 const IS_ISOLATED: &str = "TEST_IS_ISOLATED";
@@ -110,7 +114,7 @@ pub fn isolated(test: impl FnOnce()) {
 /// The machines of a test.
 #[derive(Debug)]
 pub struct Network {
-    hosts: [Host; MACHINES],
+    hosts: [Host; MACHINES + 1],
     _owners: Vec<Process>,
 }
 
@@ -128,7 +132,7 @@ impl Network {
             ip address add 127.0.0.1/24 dev switch scope global"
         ));
         let mut owners = Vec::new();
-        let hosts = [10, 11, 12].map(|number| {
+        let hosts = [10, 11, 12, 13].map(|number| {
             let owner = new_namespaces();
             let id = owner.id();
             owners.push(owner);
@@ -149,7 +153,7 @@ impl Network {
         Self { hosts, _owners: owners }
     }
 
-    /// One of the machines.
+    /// One of the machines, or the [`BALANCER`].
     #[must_use]
     pub fn host(&self, machine: usize) -> Host {
         *self.hosts.get(machine).expect("the machine exists")

@@ -3,6 +3,7 @@
 mod applications;
 pub(crate) mod contents;
 pub(crate) mod ledger;
+mod libraries;
 mod mirror;
 mod observers;
 mod queues;
@@ -56,6 +57,8 @@ pub(crate) const CLIENTS: &[(&str, u64, Work)] = &[
     ("client:tracking", 25, |client| observers::repeat(client, observers::track)),
     ("client:scan", 25, observers::scan),
     ("client:order", 30, observers::read_in_order),
+    ("client:resending", 50, libraries::resend_pipelines),
+    ("client:unlimited", 30, libraries::wait_without_limit),
 ];
 
 type Work = fn(&mut Client<'_>);
@@ -84,6 +87,7 @@ pub(crate) struct Entrance {
 /// What all clients of a round share.
 pub(crate) struct Shared {
     entrances: Vec<Entrance>,
+    balancer: Option<SocketAddr>,
     reference: SocketAddr,
     /// The group of each slot before the round.
     owners: Vec<usize>,
@@ -97,6 +101,7 @@ impl Shared {
     pub(crate) fn new(site: &Site) -> Self {
         Self {
             entrances: site.entrances(),
+            balancer: site.balancer_addr(),
             reference: site.reference.addr(),
             owners: site.owners(),
             findings: Mutex::default(),
@@ -337,10 +342,15 @@ impl<'a> Client<'a> {
             .only_proxy
             .unwrap_or_else(|| *self.random.pick(&Vec::from_iter(0..entrances.len())));
         let entrance = &entrances[self.proxy];
-        let mut conn = match entrance.tls.as_ref().filter(|_| may_use_tls) {
+        let conn = match entrance.tls.as_ref().filter(|_| may_use_tls) {
             Some((addr, files)) => RawClient::try_connect(*addr)?.with_tls(files),
             None => RawClient::try_connect(entrance.plain)?,
         };
+        self.log_in(conn)
+    }
+
+    /// Sets the user, the protocol and the database of a new connection.
+    fn log_in(&self, mut conn: RawClient) -> std::io::Result<RawClient> {
         let login = self.round.rows.has("users=on").then(|| words("AUTH app app"));
         let hello = (self.protocol == 3).then(|| words("HELLO 3"));
         let requests = Vec::from_iter(

@@ -87,4 +87,6 @@ pub(crate) struct Findings {
     /// Each write of a ledger was sent after the reply to the previous one.
     pub(crate) ledgers: Vec<crate::clients::ledger::Ledger>,
     pub(crate) lost_jobs: Vec<LostJobs>,
+    /// Acknowledged messages that a subscriber has missed while it stayed connected.
+    pub(crate) missed_messages: Vec<ClientError>,
 }

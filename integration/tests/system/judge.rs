@@ -6,6 +6,7 @@
 //! | lost writes  | without durability, they are the last ones before a failover or a restart. Or all copies are lost |
 //! | a difference | it depends on a write that may be lost in this way                                                |
 //! | a lost job   | the same, or a fault has made the delivery of its pop impossible                                  |
+//! | a missed message | a failover of its group, or a restart of its primary unless failures disconnect clients       |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -81,6 +82,8 @@ impl Facts {
         });
         let errors = BTreeMap::from_iter(errors.map(|error| (&error.text, error)));
         let errors = errors.values().map(|error| format!("Y-3: no fault explains {error:?}"));
+        let gaps = findings.missed_messages.iter().filter(|gap| !self.explains_gap(gap));
+        let gaps = gaps.map(|gap| format!("Y-1: a connected subscriber has missed {gap:?}"));
         let failovers = self.failovers.iter().filter(|(group, _)| !self.explains_failover(*group));
         let failovers = failovers
             .map(|(group, _)| format!("Y-3: no fault explains the failover of group {group}"));
@@ -88,6 +91,7 @@ impl Facts {
             .chain(jobs.take(3))
             .chain(differences.take(5))
             .chain(errors.take(5))
+            .chain(gaps.take(3))
             .chain(failovers)
             .collect()
     }
@@ -158,6 +162,19 @@ impl Facts {
                 || error.slots.iter().any(|slot| self.is_disturbed(*slot))
                 || (error.slots.is_empty()
                     && (0..routing::SLOTS).any(|slot| self.is_disturbed(slot))))
+    }
+
+    fn explains_gap(&self, gap: &ClientError) -> bool {
+        let is_replaced = |group: usize| {
+            let [primary, _] = self.harms_of(group);
+            let has_restarted = primary
+                .iter()
+                .any(|harm| matches!(harm, Harm::Stopped | Harm::Killed | Harm::LostData));
+            self.failovers_of(group).next().is_some()
+                || (has_restarted && self.rows.has("failures=error"))
+        };
+        self.explains_error(gap)
+            && gap.slots.iter().flat_map(|slot| self.groups_of(*slot)).any(is_replaced)
     }
 
     /// On a busy machine, new rules can need more time for many keys than requests wait. One of them must have waited that long.

@@ -8,11 +8,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use integration::network::{Host, Network, isolated};
-use integration::process::Process;
 use integration::proxy::ProxyOptions;
 use integration::wait::let_pass;
 use integration::{DEADLINE, Deadline, KeywayProxy, RawClient, RedisServer, wait_until};
 use tempfile::TempDir;
+
+use crate::haproxy::{self, settings_of_setup};
 
 const MANUAL: &str = include_str!("../../../docs/operating/load-balancer.md");
 
@@ -21,13 +22,6 @@ const RELEASE_TIME: Duration = Duration::from_secs(30);
 
 /// Longer than HAProxy waits for a silent machine.
 const IDLE_TIME: Duration = Duration::from_secs(20);
-
-fn start_haproxy(host: Host, dir: &Path, settings: &str) -> Process {
-    let file = dir.join("haproxy.cfg");
-    std::fs::write(&file, settings).unwrap();
-    let mut command = host.command("/usr/sbin/haproxy");
-    Process::spawn("haproxy", command.args(["-db", "-f"]).arg(file)).unwrap()
-}
 
 /// A client whose connection leads to the proxy.
 fn connect(balancer: Host) -> RawClient {
@@ -42,7 +36,7 @@ fn check_lost_machine(dir: &Path, haproxy_settings: &str, options: ProxyOptions)
     let balancer = network.host(0);
     let server = RedisServer::options().on(network.host(1)).start();
     let _proxy = options.on(network.host(1)).ports(19000, 11080).over([&server]).start();
-    let _haproxy = start_haproxy(balancer, dir, haproxy_settings);
+    let _haproxy = haproxy::start(balancer, dir, haproxy_settings);
 
     let mut subscriber = connect(balancer);
     subscriber.command(&["SUBSCRIBE", "news"]);
@@ -86,16 +80,8 @@ mod slow {
     fn the_file_of_setup_releases_the_clients_of_a_lost_machine() {
         isolated(|| {
             let dir = TempDir::new().unwrap();
-            let setup = "setup site 127.0.0.10 127.0.0.11 127.0.0.12 --balancer 127.0.0.10";
-            let output = integration::proxy::command(dir.path()).args(setup.split(' ')).output();
-            assert!(output.as_ref().unwrap().status.success(), "{output:?}");
-
+            let settings = settings_of_setup(dir.path(), "127.0.0.10");
             let site = dir.path().join("site").display().to_string();
-            // The namespace of the test has no user `haproxy`.
-            let settings = std::fs::read_to_string(format!("{site}/load_balancer/haproxy.cfg"))
-                .unwrap()
-                .replace("    user haproxy\n    group haproxy\n", "")
-                .replace("/etc/haproxy", &format!("{site}/load_balancer"));
             let options = KeywayProxy::options()
                 .config("admin_tls = true")
                 .config(&format!("tls_cert_file = '{site}/127.0.0.11/etc/keyway/own.crt'"))

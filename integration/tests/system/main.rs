@@ -8,6 +8,7 @@
 //! |---------------|-------------------------------------------------------------|----------------------|
 //! | `plan.rs`     | what a seed draws                                           | an option of sites   |
 //! | `site.rs`     | the processes                                               | its settings         |
+//! | `haproxy.rs`  | the load balancer of a site with machines                   |                      |
 //! | `processes.rs` | how they fail and restart                                  |                      |
 //! | `clients.rs`  | the clients, whose results are in `findings.rs`             | a client             |
 //! | `judge.rs`    | which of these results a fault explains                     |                      |
@@ -19,7 +20,8 @@
 //! | `forms.rs`    | a copy replays each of these commands, between all versions |                      |
 //! | `interruptions.rs` | each operation meets each fault at each step           | an operation         |
 //!
-//! `failovers.rs`, `partial_failures.rs`, `load_balancer.rs` and `names.rs` are scripted tests in network namespaces.
+//! `failovers.rs`, `partial_failures.rs`, `load_balancer.rs` and `names.rs` are scripted tests in network namespaces. `frameworks.rs`
+//! has those with real applications.
 //! docs/internals/testing.md has the rules and the variables.
 
 #![cfg(test)]
@@ -30,6 +32,8 @@ mod events;
 mod failovers;
 mod findings;
 mod forms;
+mod frameworks;
+mod haproxy;
 mod interruptions;
 mod judge;
 mod keys;
@@ -127,6 +131,14 @@ fn an_import_by_scan_survives_cuts_and_kills() {
 #[test]
 fn a_backup_has_the_keys_of_a_site() {
     run_script("store=directory users=on-proxies tls=on groups=3 backup-by-forks client:ledger");
+}
+
+#[test]
+fn libraries_repeat_no_write_while_a_server_is_down() {
+    run_script(
+        "store=directory groups=3 persistence=aof failures=disconnect primary:kill client:resending \
+         client:unlimited client:subscriber",
+    );
 }
 
 const CUT_OFF_REPLICAS: &str = "store=directory durability=on servers=module primary:kill-ahead length=15s \

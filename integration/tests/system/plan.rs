@@ -34,6 +34,7 @@ const SITE: &[&str] = &[
     "compression=off compression=off compression=off compression=on",
     "method=copy method=copy method=migrate",
     "settings=equal settings=equal settings=uneven",
+    "failures=error failures=disconnect",
 ];
 
 /// The same for a round. `at` is the moment of a move at which the next event begins, and `hits` the side that it hits.
@@ -216,8 +217,9 @@ impl Round {
             _ => 2,
         });
         for (name, percent, _) in CLIENTS {
-            // Only these use each link all the time.
-            let is_needed = *name == "client:workers" && rows.has("link:|machine:");
+            // Only these use each link all the time, and the load balancer.
+            let is_needed = matches!(*name, "client:workers" | "client:unlimited")
+                && rows.has("link:|machine:");
             if random.below(100) < *percent || is_needed {
                 rows.add(name);
             }

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use integration::DEADLINE;
-use integration::network::MACHINES;
+use integration::network::{BALANCER, MACHINES};
 use integration::random::Random;
 use integration::wait::let_pass;
 use rustix::process::Signal;
@@ -99,6 +99,36 @@ impl Site {
     pub(crate) fn cut(&self, from: usize, to: usize) {
         self.network.as_ref().unwrap().cut(from, to);
         self.note(&format!("machine {from} cannot connect to machine {to}"));
+    }
+
+    /// Kills all processes of some machines. The load balancer sees no end of its connections to them.
+    pub(crate) fn switch_off(&mut self, machines: &[usize]) -> Vec<Victim> {
+        machines.iter().for_each(|machine| self.network.as_ref().unwrap().cut(BALANCER, *machine));
+        let mut processes =
+            Vec::from_iter(machines.iter().flat_map(|machine| self.processes_on(*machine)));
+        // The servers are the last, so that no dashboard on these machines reacts.
+        processes.sort_by_key(|process| matches!(process, Victim::Server(_)));
+        processes.iter().for_each(|process| self.kill(*process));
+        processes
+    }
+
+    /// Repairs the network, and starts the processes of some machines.
+    pub(crate) fn boot(&mut self, machines: &[usize]) {
+        self.network.as_ref().unwrap().repair();
+        if let Coordinator::Etcd(members) = &mut self.coordinator {
+            // A member is only ready when it has a majority.
+            std::thread::scope(|scope| {
+                for (_, member) in
+                    members.iter_mut().enumerate().filter(|(at, _)| machines.contains(at))
+                {
+                    scope.spawn(|| member.restart());
+                }
+            });
+        }
+        for machine in machines {
+            self.servers_on(*machine).into_iter().for_each(|at| self.restart(Victim::Server(at)));
+        }
+        machines.iter().for_each(|machine| self.restart(Victim::Proxy(*machine)));
     }
 
     /// Lets a firewall refuse the connections to a server.

@@ -1,6 +1,6 @@
 //! One round of clients and events, and the rules that it has to meet (docs/internals/testing.md).
 //!
-//! The *old keys* are written once, and have reached all replicas. So no failover explains their loss.
+//! Most *old keys* have a time to live that outlasts the test. They are written once, and have reached all replicas. So no failover explains their loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -11,7 +11,7 @@ use integration::value::Value;
 use integration::wait::let_pass;
 use integration::{DEADLINE, Deadline, RawClient, wait_until};
 
-use crate::clients::{self, Shared, ask, texts};
+use crate::clients::{self, Shared, ask, exchange, texts, words};
 use crate::events::Scene;
 use crate::findings::{Findings, Span};
 use crate::judge::Facts;
@@ -21,6 +21,9 @@ use crate::site::{Site, Victim};
 
 /// Only the old keys are in this database.
 pub(crate) const OLD_DATABASE: u8 = 2;
+
+/// The time to live of old keys.
+const OLD_KEY_SECONDS: i64 = 86_400;
 
 /// Requests may fail for this time before `status` has a problem.
 const UNNOTICED_MAX: Duration = Duration::from_secs(12);
@@ -37,6 +40,10 @@ pub(crate) fn old_keys(rows: &Rows) -> Vec<String> {
         .collect()
 }
 
+fn has_time_to_live(old_key: &str) -> bool {
+    !old_key.ends_with('7')
+}
+
 fn in_old_database(mut client: RawClient) -> RawClient {
     ask(&mut client, &format!("SELECT {OLD_DATABASE}"));
     client
@@ -49,6 +56,10 @@ pub(crate) fn write_old_keys(rows: &Rows, client: RawClient) {
             &mut client,
             &keys.iter().fold("MSET".to_owned(), |all, key| all + " " + key + " " + key),
         );
+        let expiring = keys.iter().filter(|key| has_time_to_live(key));
+        let requests = expiring.map(|key| words(&format!("EXPIRE {key} {OLD_KEY_SECONDS}")));
+        let replies = exchange(&mut client, &Vec::from_iter(requests)).unwrap();
+        assert!(replies.iter().all(|reply| *reply == Value::Number(1)), "{replies:?}");
     }
 }
 
@@ -343,6 +354,13 @@ pub(crate) fn check_old_keys(rows: &Rows, client: RawClient) {
             None,
             "Y-2: an old key is lost"
         );
+        let requests = Vec::from_iter(keys.iter().map(|key| words(&format!("TTL {key}"))));
+        for (key, reply) in keys.iter().zip(exchange(&mut client, &requests).unwrap()) {
+            let expected =
+                if has_time_to_live(key) { OLD_KEY_SECONDS / 2..=OLD_KEY_SECONDS } else { -1..=-1 };
+            let is_kept = matches!(reply, Value::Number(seconds) if expected.contains(&seconds));
+            assert!(is_kept, "Y-2: the time to live of {key} is {reply:?}");
+        }
     }
 }
 

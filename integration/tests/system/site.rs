@@ -4,6 +4,8 @@
 //! |------------|-----------------------------------------------------------------------------------------------|
 //! | `one-host` | separate proxies and dashboards. The last group has no slots at first                         |
 //! | `machines` | those of the production page: each machine has `serve`, etcd, and servers of different groups |
+//!
+//! A site with machines also has the HAProxy of `keyway setup`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,8 +14,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use integration::network::{Host, MACHINES, Network};
+use integration::network::{BALANCER, Host, MACHINES, Network};
 use integration::ports::free_port;
+use integration::process::Process;
 use integration::proxy::{ProxyOptions, command};
 use integration::redis_server::{RedisOptions, SEARCH_MODULE};
 use integration::{
@@ -25,6 +28,7 @@ use tempfile::TempDir;
 
 use crate::clients::{Entrance, ask};
 use crate::findings::time_of_hour;
+use crate::haproxy;
 use crate::interruptions::Steps;
 use crate::plan::{Plan, Rows, WITHOUT_PAUSE};
 
@@ -82,6 +86,7 @@ pub(crate) struct Site {
     /// The logs of the processes that were replaced.
     pub(crate) old_logs: Vec<String>,
     pub(crate) network: Option<Network>,
+    balancer: Option<Process>,
     gates: Option<Gates>,
     hosts: [Host; MACHINES],
     /// For clients, the admin API and TLS.
@@ -127,6 +132,7 @@ impl Site {
                 .collect(),
             old_logs: Vec::new(),
             network,
+            balancer: None,
             gates: None,
             hosts,
             coordinator: match () {
@@ -153,6 +159,7 @@ impl Site {
             site.create_product();
         }
         site.proxies = (0..site.proxy_ports.len()).map(|at| site.proxy(at).start()).collect();
+        site.balancer = site.start_balancer();
         site.recover();
         if rows.has("settings=uneven replicas=1|replicas=2") {
             wait_until("Y-4: an unfit replica is reported", DEADLINE, || {
@@ -172,6 +179,17 @@ impl Site {
         }
         site.recover();
         site
+    }
+
+    fn start_balancer(&self) -> Option<Process> {
+        let host = self.network.as_ref()?.host(BALANCER);
+        let proxies = self.proxies.iter().map(|proxy| (proxy.addr(), proxy.admin_addr().port()));
+        Some(haproxy::start_for(host, self.dir.path(), &Vec::from_iter(proxies)))
+    }
+
+    /// The address of the load balancer, if the site has one.
+    pub(crate) fn balancer_addr(&self) -> Option<SocketAddr> {
+        Some(self.network.as_ref()?.host(BALANCER).addr(haproxy::PORT))
     }
 
     fn gates(&self, steps: &Arc<Steps>) -> Gates {
@@ -349,7 +367,9 @@ impl Site {
         let method =
             if self.rows.has("method=migrate") { "migration_method = 'migrate'\n" } else { "" };
         let pause = if self.rows.has(WITHOUT_PAUSE) { "failover_pause = 0\n" } else { "" };
-        self.rules() + failover + method + pause
+        let hold =
+            if self.rows.has("failures=disconnect") { "failover_hold = '12s'\n" } else { "" };
+        self.rules() + failover + method + pause + hold
     }
 
     pub(crate) fn dashboard(&self, index: usize) -> KeywayDashboard {
@@ -395,6 +415,9 @@ impl Site {
                 .unwrap();
             }
             options = options.config(&format!("acl_file = '{}'", file.display()));
+        }
+        if self.rows.has("failures=disconnect") {
+            options = options.config("server_failures = 'disconnect'");
         }
         if self.rows.has("compression=on") {
             options = options.config("compression = 'zstd'");

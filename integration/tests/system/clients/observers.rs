@@ -1,6 +1,7 @@
 //! Clients that must notice what another connection has written: by WATCH, a subscription, tracking, SCAN, or pipelined reads.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::time::{Duration, SystemTime};
 
 use integration::raw_client::encode;
@@ -49,7 +50,7 @@ pub(super) fn watch(
     Ok(())
 }
 
-/// Each message arrives once. A missing one counts as an error, because servers do not store messages.
+/// Each acknowledged message arrives once, or the subscriber is disconnected. The judge knows the exceptions.
 pub(super) fn subscribe(
     client: &mut Client<'_>,
     writer: &mut Client<'_>,
@@ -57,19 +58,52 @@ pub(super) fn subscribe(
 ) -> Result<(), Failure> {
     client.needs_all_groups = true;
     client.send_lines(&format!("SUBSCRIBE {channel}"))?;
-    client.needs_all_groups = false;
     client.conn = client.conn.take().map(|conn| conn.with_deadline(DEADLINE / 6));
     let subscribed = SystemTime::now();
-    for number in 0..STEPS {
-        let_pass(PAUSE);
-        writer.send_lines(&format!("PUBLISH {channel} {number}"))?;
-        let message = client.receive(channel, subscribed)?;
-        if message != ["message", channel, &number.to_string()] {
-            client.note_difference(channel, &format!("message {number} is {message:?}"));
+    let mut awaited = BTreeSet::new();
+    let mut last_received = None;
+    for number in 0..2 * STEPS {
+        if number >= STEPS && awaited.is_empty() {
             break;
+        }
+        let_pass(PAUSE);
+        if writer.send_lines(&format!("PUBLISH {channel} {number}")).is_err() {
+            break;
+        }
+        awaited.insert(number);
+        while !awaited.is_empty() {
+            let Some(received) = next_message(client, channel, subscribed)? else { break };
+            if last_received.replace(received) >= Some(received) {
+                client.note_difference(channel, &format!("message {received} is repeated"));
+                return Ok(());
+            }
+            awaited.remove(&received);
+            if let Some(missed) = awaited.first().filter(|first| **first < received) {
+                client.needs_all_groups = false;
+                let gap = client.error(&[words(channel)], subscribed, &format!("message {missed}"));
+                client.findings().missed_messages.push(gap);
+                return Ok(());
+            }
         }
     }
     Ok(())
+}
+
+/// The number in the next message. `None` if it takes long: only a later message shows whether one was missed.
+fn next_message(
+    client: &mut Client<'_>,
+    channel: &str,
+    subscribed: SystemTime,
+) -> Result<Option<usize>, Failure> {
+    let reply = client.conn.as_mut().unwrap().try_read_reply();
+    if reply.as_ref().is_err_and(|error| error.kind() == ErrorKind::TimedOut) {
+        client.note_error(&[words(channel)], subscribed, "a message is late");
+        return Ok(None);
+    }
+    let reply = reply.map(|reply| vec![Value::read(&reply)]);
+    let message = texts(&client.outcome(&[words(channel)], subscribed, reply)?[0]);
+    assert_eq!(message[..2], ["message", channel], "Y-1");
+    Ok(Some(message[2].parse().unwrap()))
 }
 
 /// The invalidation for a change arrives before the reply to a later PING.

@@ -85,7 +85,7 @@ impl Scene<'_> {
             self.harms.push((process, Harm::Stopped));
             self.site.down.insert(process);
         }
-        self.repairs.push(Box::new(move |site| boot(site, &[machine])));
+        self.repairs.push(Box::new(move |site| site.boot(&[machine])));
     }
 
     /// A firewall refuses the connections to a primary that runs.
@@ -136,16 +136,10 @@ impl Scene<'_> {
     }
 
     fn switch_off(&mut self, machines: &[usize]) {
-        let mut processes =
-            Vec::from_iter(machines.iter().flat_map(|machine| self.site.processes_on(*machine)));
-        // The servers are the last, so that no dashboard on these machines reacts.
-        processes.sort_by_key(|process| matches!(process, Victim::Server(_)));
-        for process in processes {
-            self.site.kill(process);
-            self.harms.push((process, Harm::Killed));
-        }
+        let killed = self.site.switch_off(machines);
+        self.harms.extend(killed.into_iter().map(|process| (process, Harm::Killed)));
         let machines = machines.to_vec();
-        self.repairs.push(Box::new(move |site| boot(site, &machines)));
+        self.repairs.push(Box::new(move |site| site.boot(&machines)));
     }
 }
 
@@ -157,22 +151,4 @@ fn current_file(site: &Site, server: usize) -> (PathBuf, u64) {
     // A rewrite may just have replaced it.
     let size = fs::metadata(&path).map_or(0, |file| file.len());
     (path, size)
-}
-
-fn boot(site: &mut Site, machines: &[usize]) {
-    site.network.as_ref().unwrap().repair();
-    if let Coordinator::Etcd(members) = &mut site.coordinator {
-        // A member is only ready when it has a majority.
-        std::thread::scope(|scope| {
-            for (_, member) in
-                members.iter_mut().enumerate().filter(|(at, _)| machines.contains(at))
-            {
-                scope.spawn(|| member.restart());
-            }
-        });
-    }
-    for machine in machines {
-        site.servers_on(*machine).into_iter().for_each(|at| site.restart(Victim::Server(at)));
-    }
-    machines.iter().for_each(|machine| site.restart(Victim::Proxy(*machine)));
 }
