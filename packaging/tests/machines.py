@@ -41,7 +41,6 @@ def make_root(path, packages):
 def route(number, device):
     """The commands that give a namespace its address. The local table would keep all loopback addresses to itself."""
     return f"""echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet
-        echo 6 >/proc/sys/net/ipv4/tcp_retries2 # The connections of a lost machine end after 30 seconds, not 15 minutes.
         ip link set lo up; ip link set {device} up
         ip address add {SUBNET}{number}/24 dev {device} scope global
         ip route add table local {SUBNET}0/24 dev {device} src {SUBNET}{number}"""

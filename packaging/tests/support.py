@@ -57,8 +57,8 @@ def free_port():
 
 
 def client(host="127.0.0.1", **options):
-    """A client that repeats nothing."""
-    return redis.Redis(host, retry=Retry(NoBackoff(), 0), socket_timeout=40, **options)
+    """A client that repeats nothing, and has neither a time limit nor keepalive probes."""
+    return redis.Redis(host, retry=Retry(NoBackoff(), 0), socket_timeout=None, socket_keepalive=False, **options)
 
 
 class Writer:
@@ -67,7 +67,7 @@ class Writer:
     def __init__(self, case, connect):
         self.connect, self.confirmed, self.errors = connect, [], []
         self.stopped = threading.Event()
-        self.thread = threading.Thread(target=self.write)
+        self.thread = threading.Thread(target=self.write, daemon=True)
         self.thread.start()
         case.addCleanup(self.stop)
 
@@ -96,7 +96,8 @@ class Writer:
 
     def stop(self):
         self.stopped.set()
-        self.thread.join()
+        self.thread.join(PATIENCE)
+        assert not self.thread.is_alive(), "a write gets neither a reply nor the end of its connection"
 
     def check(self):
         self.wait_for_progress()

@@ -28,6 +28,9 @@ class Values(Case):
         groups = render(MONITORING)["PrometheusRule", "keyway"]["spec"]["groups"]
         self.assertEqual([group["name"] for group in groups], ["keyway", "keyway-product"])
 
+    def test_a_release_that_may_be_old_keeps_its_errors(self):
+        self.assertNotIn("server_failures", render({})["ConfigMap", "keyway-proxy"]["data"]["proxy.toml"])
+
     def test_values_that_cannot_work_are_refused(self):
         for values, reason in [
             ({"dashboard": {"replicas": 3}}, "several dashboards need dashboard.coordinator"),
@@ -85,6 +88,10 @@ class Release(Case):
         self.assertEqual((sorted(counts), product["moving"]), (slots, ""))
         self.wait_healthy(len(slots))
 
+    def check_failover_settings(self):
+        self.assertIn('server_failures = "disconnect"', self.cluster.kubelets.data("configmaps", "keyway-proxy")["proxy.toml"])
+        self.assertIn('failover_hold = "12s"', self.cluster.kubelets.data("configmaps", "keyway-dashboard")["dashboard.toml"])
+
     def drain_a_primary(self):
         node = self.cluster.pod(self.cluster.product()["groups"][0]["servers"][0]["addr"]).node
         self.cluster.kubectl("drain", node, "--delete-emptydir-data", "--timeout=300s")
@@ -100,6 +107,8 @@ class Release(Case):
         self.install(VALUES)
         self.assertEqual([one["kind"] for one in self.cluster.product()["details"]], ["no_coordinator"])
         self.assertEqual(self.server("keyway-valkey-1-0").info()["maxmemory"], 256 << 20)
+        self.assertEqual(self.server("keyway-valkey-1-0").config_get("crash-memcheck-enabled"), {"crash-memcheck-enabled": "no"})
+        self.check_failover_settings()
         self.check_metrics(VALUES)
         self.writer.errors.clear()
         three = with_valkey(VALUES, groups=3)
@@ -111,6 +120,7 @@ class Release(Case):
         ]:
             change()
             self.check_groups(slots)
+        self.check_failover_settings()
 
         # The keys do not fit into one group, so its pods have to stay.
         proxy = self.writer.connect()
