@@ -153,7 +153,7 @@ pub(crate) fn measure(
         }
         let mut lines = vec![row(title, &all, 2, |it| it.gap.as_secs_f64())];
         match fault {
-            Fault::Primary("KILL") => {
+            Fault::Primary("KILL" | "STOP") | Fault::Power => {
                 lines.push(row("errors of its client", &all, 0, |it| it.errors.into()));
             }
             Fault::Primary("TERM") => {

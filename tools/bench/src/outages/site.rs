@@ -1,4 +1,6 @@
 //! Three machines on one host, each with `keyway serve` and etcd. Group N has its primary on machine N, and its replica on the next.
+//!
+//! The settings for failovers are those of `keyway setup`.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -88,7 +90,8 @@ impl Site {
             let [clients, admin, dashboard] = [free_addr()?, free_addr()?, free_addr()?];
             let text = format!(
                 "proxy_addr = '{clients}'\nadmin_addr = '{admin}'\ndashboard_listen = '{dashboard}'\nhost = '127.0.0.1'\n\
-                 state_dir = 'state'\nfailover = 'on'\nservers = {servers:?}\n"
+                 state_dir = 'state'\nfailover = 'on'\nfailover_hold = '12s'\nserver_failures = 'disconnect'\n\
+                 servers = {servers:?}\n"
             );
             let line = format!(
                 "serve --config {} --etcd {etcd}",
