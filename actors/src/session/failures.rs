@@ -127,6 +127,7 @@ pub(super) fn settle_all(
             let text: Cow<'_, str> = match &batch.text {
                 Some(text_of_server) => Cow::Borrowed(text_of_server),
                 None if answer(session, ticket, failure) == Answer::Loading => {
+                    session.pipeline.note_refusal(session.worker.clock.now_ms());
                     failure.to_loading().into()
                 }
                 None => failure.to_client(dialect).into(),
@@ -171,6 +172,7 @@ pub(super) fn check_error(
         Answer::Error => report_error(session, ticket, failure),
         Answer::Close => close_at(session, ticket),
         Answer::Loading => {
+            session.pipeline.note_refusal(session.worker.clock.now_ms());
             let mut loading = Vec::new();
             resp::encode::error(&mut loading, &failure.to_loading());
             return loading;

@@ -1,32 +1,43 @@
 //! Counts the writes among the requests that a library may resend together (INVARIANT V-6 in `failures.rs`).
 //!
-//! The proxy cannot see where a pipeline ends. It counts all requests since the client last had nothing unanswered or unread.
-//! A transaction is one request.
+//! The proxy cannot see where a pipeline ends. It sees *pieces*: all requests since the client last had nothing unanswered or
+//! unread. A transaction is one request.
 //!
-//! Libraries send a long pipeline in several pieces, and the proxy may answer one before the next arrives. So after a long piece,
-//! the pipeline only ends with a pause of [`PAUSE_MS`].
+//! redis-py sends a pipeline in several pieces, and the proxy may answer one before the next arrives. It only begins another piece
+//! before or after a long one. So two pieces belong together if one of them is long, unless they are [`PAUSE_MS`] apart. A piece
+//! with a transaction stands alone, because libraries send the whole pipeline within it.
 
 use command::{Command, Effect};
 
 use super::SessionActor;
 
-/// redis-py sends pieces of at least 6000 bytes.
-pub(super) const LONG_PIECE_BYTES: usize = 4096;
+/// Of two pieces of redis-py, one has at least 6000 bytes.
+const LONG_PIECE_BYTES: usize = 4096;
 
 const PAUSE_MS: u64 = 100;
 
 /// The current pipeline of a client.
 #[derive(Default)]
 pub(super) struct Pipeline {
+    /// The size of the current piece.
+    bytes: usize,
     /// Its requests that may have written, or still may.
     writes: u32,
-    /// A long piece with several requests has arrived.
-    is_long: bool,
+    has_transaction: bool,
+    /// The writes of the earlier pieces. They count if the current piece belongs to those.
+    earlier_writes: u32,
+    follows_long_piece: bool,
+    /// Until when the pipeline of a request that got LOADING may continue.
+    refused_until_ms: u64,
 }
 
 impl Pipeline {
+    /// Its requests that may have written, or still may.
+    #[inline]
     pub(super) fn writes(&self) -> u32 {
-        self.writes
+        let continues_earlier =
+            (self.follows_long_piece && !self.has_transaction) || self.has_long_piece();
+        self.writes.saturating_add(if continues_earlier { self.earlier_writes } else { 0 })
     }
 
     #[inline]
@@ -39,8 +50,18 @@ impl Pipeline {
         self.writes = self.writes.saturating_sub(1);
     }
 
-    pub(super) fn note_long_piece(&mut self) {
-        self.is_long = true;
+    pub(super) fn note_transaction(&mut self) {
+        self.has_transaction = true;
+    }
+
+    /// One of its requests has got LOADING, so the client will resend all of them.
+    pub(super) fn note_refusal(&mut self, now_ms: u64) {
+        self.refused_until_ms = now_ms + PAUSE_MS;
+    }
+
+    #[inline]
+    fn has_long_piece(&self) -> bool {
+        self.bytes >= LONG_PIECE_BYTES && !self.has_transaction
     }
 }
 
@@ -51,30 +72,44 @@ pub(super) fn may_write(command: Option<&Command>) -> bool {
     })
 }
 
-/// Whether the next bytes of the client may begin another pipeline than one that matters.
+/// Whether the next bytes of the client begin another piece.
 #[inline]
-pub(super) fn is_complete(session: &SessionActor) -> bool {
-    (session.pipeline.writes > 0 || session.pipeline.is_long)
-        && session.window.is_empty()
-        && session.out.is_empty()
-        && !has_unread_requests(session)
+pub(super) fn is_piece_complete(session: &SessionActor) -> bool {
+    session.window.is_empty() && session.out.is_empty() && !has_unread_requests(session)
 }
 
-/// Begins the next pipeline with the bytes that were just read, unless they probably continue a long one.
+/// Begins the next piece with the bytes that were just read.
 #[inline]
-pub(super) fn begin_next(session: &mut SessionActor) {
+pub(super) fn begin_piece(session: &mut SessionActor) {
+    let pipeline = &mut session.pipeline;
     let last_reply_ms = session.client.record.progress_ms.get();
-    let was_long = std::mem::take(&mut session.pipeline.is_long);
-    if !was_long || session.worker.clock.now_ms() >= last_reply_ms + PAUSE_MS {
-        session.pipeline.writes = 0;
-    }
+    let may_continue =
+        !pipeline.has_transaction && session.worker.clock.now_ms() < last_reply_ms + PAUSE_MS;
+    pipeline.earlier_writes = if may_continue { pipeline.writes() } else { 0 };
+    pipeline.follows_long_piece = pipeline.has_long_piece();
+    pipeline.bytes = 0;
+    pipeline.writes = 0;
+    pipeline.has_transaction = false;
+}
+
+/// Adds bytes to the current piece. Returns false if their requests must not be executed, because they may continue a pipeline
+/// that has got LOADING. Closing the client then repeats no write.
+#[inline]
+pub(super) fn admit_bytes(session: &mut SessionActor, count: usize) -> bool {
+    let pipeline = &mut session.pipeline;
+    pipeline.bytes = pipeline.bytes.saturating_add(count);
+    let continues_refused = pipeline.has_long_piece()
+        && session.worker.clock.now_ms() < pipeline.refused_until_ms
+        && pipeline.writes() == 0
+        && !session.client.replies.reply_to().is_watching();
+    !continues_refused
 }
 
 /// Whether the pipeline may have further requests that the session has not taken yet.
 pub(super) fn may_continue(session: &SessionActor) -> bool {
     let is_recent = session.worker.clock.now_ms() < session.client.record.read_ms.get() + PAUSE_MS;
     has_unread_requests(session)
-        || (session.pipeline.is_long && (is_recent || !session.window.has_room()))
+        || (session.pipeline.has_long_piece() && (is_recent || !session.window.has_room()))
 }
 
 #[inline]

@@ -205,14 +205,17 @@ impl SessionActor {
             if !self.input.watch.is_readable(&self.io, cx) && self.input.backlog.bytes() == 0 {
                 return Ok(());
             }
-            let is_between_pipelines = pipeline::is_complete(self);
+            let is_between_pieces = pipeline::is_piece_complete(self);
             let Poll::Ready(data) = self.poll_read(cx)? else { return Ok(()) };
-            if is_between_pipelines {
-                pipeline::begin_next(self);
+            if is_between_pieces {
+                pipeline::begin_piece(self);
             }
-            if let Some(data) = data {
-                self.take_requests(data);
+            let Some(data) = data else { continue };
+            if !pipeline::admit_bytes(self, data.len()) {
+                self.drain(CloseReason::ServerLost);
+                return Ok(());
             }
+            self.take_requests(data);
         }
         // There may be more data, for which the socket does not wake the session again.
         cx.waker().wake_by_ref();

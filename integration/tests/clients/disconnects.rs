@@ -86,23 +86,63 @@ fn a_pipeline_keeps_its_errors_if_another_request_has_written() {
     assert_eq!(replies(&mut client, 1), LOADING);
 }
 
+/// Sends pieces without a pause, each after the replies to the one before. `{long}` is a long value. Returns the last replies, or
+/// nothing if the connection is closed instead.
+fn last_replies(groups: &TwoGroups, pieces: &[&str]) -> String {
+    wait_until("the pieces follow without a pause", DEADLINE, || {
+        let mut client = groups.client();
+        let pause = Deadline::after(Duration::from_millis(90));
+        let (last, earlier) = pieces.split_last().expect("a piece");
+        let lines = |piece: &str| piece.replace("{long}", &"v".repeat(6000));
+        for piece in earlier {
+            send(&mut client, &lines(piece));
+            replies(&mut client, piece.split(';').count());
+        }
+        send(&mut client, &lines(last));
+        client.close_write();
+        let replies = text(client.read_to_close());
+        pause.remaining().map(|_| replies).ok_or(())
+    })
+}
+
+/// With hiredis, each long command of redis-py is a piece.
 #[test]
 fn the_pieces_of_a_long_pipeline_count_as_one() {
     let groups = with_dead_server(options());
-    let mut client = groups.client();
-    let last_reply = wait_until("the second piece follows without a pause", DEADLINE, || {
-        let pause = Deadline::after(Duration::from_millis(90));
-        send(&mut client, &format!("SET {{live}} {};SET {{live}} 1", "v".repeat(6000)));
-        assert_eq!(replies(&mut client, 2), "+OK +OK ");
-        send(&mut client, "GET {dead}");
-        let reply = replies(&mut client, 1);
-        pause.remaining().map(|_| reply).ok_or(())
-    });
-    assert_eq!(last_reply, DOWN);
+    for pieces in [
+        &["SET {live} {long};SET {live} 1", "GET {dead}"][..],
+        &["SET {live} {long}", "GET {dead}"],
+        &["SET {live} 1", "SET {dead} {long}"],
+        &["SET {live} 1", "ECHO {long}", "GET {dead}"],
+    ] {
+        assert_eq!(last_replies(&groups, pieces), DOWN, "{pieces:?}");
+    }
 
+    let mut client = sent(&groups, &format!("SET {{live}} {}", "v".repeat(6000)));
+    client.read_reply();
     let_pass(Duration::from_millis(200));
     send(&mut client, "GET {dead}");
     assert_eq!(replies(&mut client, 1), LOADING);
+}
+
+#[test]
+fn short_pieces_and_transactions_stand_alone() {
+    let groups = with_dead_server(options());
+    for pieces in [
+        ["SET {live} 1", "GET {dead}"],
+        ["MULTI;SET {live} {long};EXEC", "GET {dead}"],
+        ["SET {live} {long}", "MULTI;SET {dead} {long};EXEC"],
+    ] {
+        let replies = last_replies(&groups, &pieces);
+        assert!(replies.ends_with(LOADING), "{pieces:?}: {replies}");
+    }
+}
+
+#[test]
+fn a_long_piece_after_loading_is_not_executed() {
+    let groups = with_dead_server(options());
+    assert_eq!(last_replies(&groups, &["GET {dead}", "SET {live} {long}"]), "");
+    assert_eq!(last_replies(&groups, &["GET {dead}", "SET {live} 1"]), "+OK ");
 }
 
 #[test]

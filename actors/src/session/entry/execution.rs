@@ -95,6 +95,9 @@ impl Stage for PipelineWrites {
         let planned = &request.planned;
         if !matches!(planned.plan, Plan::Reject(_)) && pipeline::may_write(planned.command) {
             session.pipeline.add_writes(1);
+            if planned.command.is_some_and(|command| command.name() == "exec") {
+                session.pipeline.note_transaction();
+            }
         }
         Outcome::Continue
     }

@@ -17,7 +17,6 @@ use crate::message::client_error::CloseReason;
 use crate::message::reply::{Reply, Ticket};
 use crate::message::route_batch::RouteBatch;
 use crate::session::commands::{DeferredReply, OnDisconnect};
-use crate::session::pipeline::LONG_PIECE_BYTES;
 use crate::session::reply_writer::ReplyWriter;
 use crate::session::{Phase, SessionActor, authentication};
 use crate::stats::reject_reason::RejectReason;
@@ -35,9 +34,6 @@ impl SessionActor {
         let position = forwarding::enter(self, &mut batch, 0);
         if position < batch.data.len() {
             take_other_requests(self, &mut batch, position);
-        }
-        if batch.data.len() >= LONG_PIECE_BYTES && self.window.len() > 1 {
-            self.pipeline.note_long_piece();
         }
         send(self, batch);
     }
