@@ -5,6 +5,9 @@ use resp::request::{Framed, RequestFramer};
 
 use crate::worker::Worker;
 
+/// The commands with a cursor that is only valid on the server that has returned it.
+pub(crate) const KEY_SCANS: [&str; 3] = ["hscan", "sscan", "zscan"];
+
 /// Whether any of these requests may change data.
 pub(crate) fn may_write(worker: &Worker, frame: &[u8]) -> bool {
     any_request(worker, frame, |args| {
@@ -22,6 +25,15 @@ pub(crate) fn has_effect(worker: &Worker, frame: &[u8]) -> bool {
             !args.get(0).is_some_and(|name| name.eq_ignore_ascii_case(b"PFCOUNT"))
         }
         Effect::Write => true,
+    })
+}
+
+/// Whether any of these requests continues a scan within a key. Another server orders the elements differently, and would skip some.
+pub(crate) fn continues_scan(worker: &Worker, frame: &[u8]) -> bool {
+    any_request(worker, frame, |args| {
+        let name = args.get(0).unwrap_or_default();
+        let is_scan = KEY_SCANS.iter().any(|scan| name.eq_ignore_ascii_case(scan.as_bytes()));
+        is_scan && args.get(2) != Some(b"0")
     })
 }
 

@@ -5,6 +5,7 @@
 //! | was not written                        | returned                                                    |
 //! | was written, and is a read             | returned once, unless its client watches keys, has received |
 //! |                                        | a part of the reply, or has sent a write after it           |
+//! | was written, and continues a scan      | never returned: it fails                                    |
 //! | was written, and may have had an effect | never returned: it fails                                   |
 //!
 //! INVARIANT B-6: no request is repeated that may have had an effect, and no read after which such a request of its client was
@@ -17,7 +18,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
-use super::effects::has_effect;
+use super::effects::{continues_scan, has_effect};
 use super::merging::separated;
 use super::{BackendConnActor, Before, ForwardBatch, ForwardRequest, ReplyTo, Run};
 use crate::message::client_error::RequestFailure;
@@ -75,7 +76,8 @@ impl BackendConnActor {
         let Some(reply_to) = &run.reply_to else { return };
         for (position, request) in run.unanswered().iter().enumerate() {
             let is_read = |(data, parts): &(Bytes, Bytes)| {
-                !has_effect(&self.worker, request.bytes(data, parts))
+                let frame = request.bytes(data, parts);
+                !has_effect(&self.worker, frame) && !continues_scan(&self.worker, frame)
             };
             let read = run.source.clone().filter(is_read);
             let written = |reply_to: &ReplyTo, request: ForwardRequest| Written {

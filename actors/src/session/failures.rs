@@ -21,6 +21,7 @@ use command::{Command, Dialect, Policy};
 
 use super::pipeline::{may_continue, may_write};
 use super::{Phase, SessionActor};
+use crate::backend_conn::effects::KEY_SCANS;
 use crate::client::window::Settled;
 use crate::message::client_error::{CloseReason, RequestFailure};
 use crate::message::reply::{RepliesFailed, Ticket};
@@ -56,7 +57,8 @@ enum Kind {
     Pop,
     Write,
     /// It must not be sent again: a write whose other parts may have been executed, or WAIT, which on a new connection
-    /// would confirm nothing. Also a request whose reply the client does not read.
+    /// would confirm nothing. Also a scan, whose cursor would skip elements on another server, and a request whose reply the
+    /// client does not read.
     Final,
 }
 
@@ -64,6 +66,7 @@ impl Kind {
     fn of_command(command: Option<&Command>) -> Self {
         match command {
             Some(command) if matches!(command.name(), "wait" | "waitaof") => Self::Final,
+            Some(command) if KEY_SCANS.contains(&command.name()) => Self::Final,
             _ if !may_write(command) => Self::Read,
             Some(command)
                 if command.policy() == Policy::Blocking || POPS.contains(&command.name()) =>

@@ -122,6 +122,18 @@ fn the_error_of_a_worker_is_a_warning_that_names_the_setting() {
     scene.wait("a warning", |product| product["warnings"].to_string().contains("server_failures"));
 }
 
+#[test]
+fn a_cursor_is_not_repeated_on_the_successor() {
+    let mut scene = start(&[NO_TIMER, EARLY, LONGEST_HOLD], "server_failures = 'disconnect'");
+    scene.servers[0].freeze();
+    let [mut beginning, mut continuing] =
+        ["HSCAN {x}none 0", "HSCAN {x}none 12"].map(|lines| scene.send(lines));
+    wait_in_flight(&scene, 2);
+    scene.servers[0].kill();
+    assert_eq!(replies(&mut beginning, 1), "*2 $1 0 *0 ");
+    assert_eq!(replies(&mut continuing, 1), LOST);
+}
+
 mod smoke {
     use super::*;
 
