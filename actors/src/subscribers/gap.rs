@@ -7,6 +7,7 @@
 //! | is the same process, or that is unknown         | are closed                                            |
 //! | has restarted                                   | are closed with `server_failures = "disconnect"`      |
 //! | has been replaced                               | stay: they are subscribed on its successor            |
+//! | was replaced unannounced, and repeats nothing   | are closed with `server_failures = "disconnect"`      |
 //! | neither answers nor refuses, and is not replaced | are closed after `backend_recv_timeout`              |
 //!
 //! The dialects of other proxies only count the gap.
@@ -109,6 +110,14 @@ impl Subscribers {
             if let Some(member) = members.and_then(|members| members.clients.get_mut(&client)) {
                 self.report_gap(member);
             }
+        }
+    }
+
+    /// A server has got its slots before the worker had subscribed there, and its predecessor has not repeated its first messages.
+    pub(super) fn report_missing_overlap(&self, successor: &BackendAddr) {
+        self.worker.counters.subscription_gaps_total.add(1);
+        if self.worker.shared.disconnects_on_failure() {
+            Gap::new(self, successor, None).close_subscribers(self);
         }
     }
 

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! A timer would cut the two sides at different messages (`succession`). The marker is only published when the old primaries
-//! replicate, because one that needs a snapshot would never send it.
+//! replicate, because one that needs a snapshot would never send it. An overlap that ends without the marker is a `gap`.
 //!
 //! Bounds: [`OVERLAP_MAX`], and one further connection per server.
 
@@ -48,8 +48,10 @@ pub(super) async fn end_with_marker(
     // Other proxies may still publish on the old primaries.
     sleep(UNUSED_TIME).await;
     let exchange = exchange_marker(&subscribers.worker, &succession, marker, &old, &new);
-    // After an error, the overlap ends without the marker.
-    let _ = timeout(OVERLAP_MAX, exchange).await;
+    let is_complete = matches!(timeout(OVERLAP_MAX, exchange).await, Ok(Ok(())));
+    if !is_complete {
+        new.iter().for_each(|(addr, _)| subscribers.report_missing_overlap(addr));
+    }
     old.iter().for_each(|(_, link)| link.overlaps.update(|count| count - 1));
     new.iter().for_each(|(_, link)| link.add(Change::Unsubscribe(marker.clone())));
 }
@@ -84,8 +86,10 @@ async fn exchange_marker(
             .all(|(addr, _)| succession.is_over_for(side, worker.stats.backends.id_of(addr)))
     };
     let deadline = Instant::now() + MARKER_TIMEOUT;
-    while !(have_marker(Side::Old, old) && have_marker(Side::New, new)) && Instant::now() < deadline
-    {
+    while !(have_marker(Side::Old, old) && have_marker(Side::New, new)) {
+        if Instant::now() >= deadline {
+            return Err(ClientError::Timeout(MARKER_TIMEOUT));
+        }
         sleep(PAUSE).await;
     }
     Ok(())

@@ -26,6 +26,10 @@ struct Deployment {
 
 impl Deployment {
     fn start() -> Self {
+        Self::with_settings("")
+    }
+
+    fn with_settings(settings: &str) -> Self {
         let primaries = [RedisServer::start(), RedisServer::start()];
         let replicas =
             [0, 1].map(|group| RedisServer::options().replica_of(&primaries[group]).start());
@@ -34,7 +38,7 @@ impl Deployment {
         for sentinel in &sentinels {
             NAMES.iter().for_each(|name| sentinel.wait_knows(name, 1, 2));
         }
-        let options = KeywayProxy::options();
+        let options = KeywayProxy::options().config(settings);
         let proxy = options.config("session_recv_timeout = \"2m\"").start();
         let mut deployment = Self { admin: proxy.admin(), proxy, sentinels, primaries, replicas };
         let primaries = [deployment.primaries[0].addr(), deployment.primaries[1].addr()];
@@ -123,6 +127,17 @@ fn the_proxy_switches_when_a_primary_dies() {
     deployment.fill(promoted);
     assert_eq!(deployment.stats().get("switched"), None);
     deployment.check_writes();
+}
+
+/// Another client may publish on the new primary before the proxy has subscribed there.
+#[test]
+fn subscribers_are_closed_if_the_old_primary_cannot_repeat_messages() {
+    let mut deployment = Deployment::with_settings("server_failures = 'disconnect'");
+    let mut subscriber = deployment.proxy.client();
+    subscriber.command(&["SUBSCRIBE", "news"]);
+    deployment.primaries[0].kill();
+    subscriber.expect_closed();
+    deployment.proxy.wait_logged("sentinels replaced a primary");
 }
 
 #[test]
