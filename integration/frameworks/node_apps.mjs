@@ -10,6 +10,24 @@ const connection = { host: process.env.HOST, port: Number(process.env.PORT) };
 const note = (...words) => appendFileSync("events", `${words.join(" ")}\n`);
 const ioredis = async () => new (await import("ioredis")).default(connection);
 
+/**
+ * For libraries that have several writes in flight on one connection. See "In a failover" in docs/clients/frameworks.md.
+ * @param {Error} error
+ */
+function ignoreUnknownOutcome(error) {
+  if (!error.message.endsWith("may have been executed")) throw error;
+}
+
+/** @param {() => Promise<unknown>} call */
+async function repeatAfterUnknownOutcome(call) {
+  try {
+    return await call();
+  } catch (error) {
+    ignoreUnknownOutcome(error);
+    return call();
+  }
+}
+
 // Each returns the function that sends a job. Those without workers also note it as done.
 const apps = {
   async bullmq() {
@@ -43,8 +61,8 @@ const apps = {
     const group = new Group({ id: `api${process.env.FIRST}`, datastore: "ioredis", clientOptions: connection, reservoir: 1000 });
     return async (number, data) => {
       const limiter = group.key(`user${Math.floor(number / 4)}`);
-      await limiter.schedule(async () => note("done", number, data));
-      assert.equal(await limiter.currentReservoir(), 999 - number % 4);
+      await repeatAfterUnknownOutcome(() => limiter.schedule(async () => note("done", number, data)));
+      assert.equal(await repeatAfterUnknownOutcome(() => limiter.currentReservoir()), 999 - number % 4);
     };
   },
   async bull() {
@@ -84,6 +102,7 @@ const apps = {
     };
   },
   async socketio() {
+    process.on("unhandledRejection", ignoreUnknownOutcome);
     const [{ Server }, { createAdapter }] = await Promise.all([import("socket.io"), import("@socket.io/redis-adapter")]);
     const clients = await Promise.all([1, 2, 3, 4].map(ioredis));
     const [one, other] = [0, 2].map((index) => new Server({ adapter: createAdapter(clients[index], clients[index + 1]) }));

@@ -27,6 +27,9 @@ const PAUSE_TIME: Duration = Duration::from_millis(300);
 /// How long the plain server is down.
 const RESTART_TIME: Duration = Duration::from_secs(2);
 
+/// What happens to a busy worker depends on the step that a fault interrupts. So the reference gets several runs to show it.
+const MAX_REFERENCES: usize = 6;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Load {
     /// The sender is suspended during the fault.
@@ -166,36 +169,42 @@ fn cause(site: &mut Site, fault: Fault, group: usize) {
     wait_whole(site);
 }
 
-/// Returns what has only gone wrong with Keyway.
-fn compare(name: &'static str, faults: &[Fault]) -> Vec<String> {
-    let reference = damages_of_restart(name);
+/// A site with one group, and an application at its first proxy.
+fn start_with_application(name: &'static str) -> (Site, Application) {
     let mut site = start_site("store=directory durability=on failures=disconnect");
     wait_whole(&mut site);
-    let mut application = Application::start(name, site.proxies[0].addr(), 0);
-    let mut findings = Vec::new();
-    for fault in faults {
-        let damages = meet(&mut application, || cause(&mut site, *fault, 0));
-        eprintln!("{name} with a {fault:?}: {damages:?}");
-        findings.extend(
-            damages.difference(&reference).map(|new| format!("{name}, {fault:?}: {new:?}")),
-        );
+    let application = Application::start(name, site.proxies[0].addr(), 0);
+    (site, application)
+}
+
+/// Checks that nothing goes wrong with Keyway that does not with the reference.
+fn compare(name: &'static str) {
+    let (mut site, mut application) = start_with_application(name);
+    let mut damages = BTreeSet::new();
+    for fault in [Fault::Crash, Fault::Hang, Fault::Promotion] {
+        let of_fault = meet(&mut application, || cause(&mut site, fault, 0));
+        eprintln!("{name} with a {fault:?}: {of_fault:?}");
+        damages.extend(of_fault);
     }
-    let may_miss_jobs = reference.contains(&Damage::MissingJobs);
-    let limit = if may_miss_jobs { DEADLINE / 3 } else { 2 * DEADLINE };
-    let missing = missing_jobs(&mut application, limit);
+    damages.extend(missing_jobs(&mut application, DEADLINE));
     eprintln!("{name} with Keyway misses the jobs {:?}", application.missing_jobs());
-    if missing.is_some() && !may_miss_jobs {
-        findings.push(format!("{name}: jobs are missing"));
+    let output = application.output();
+    drop((application, site));
+
+    for _ in 0..MAX_REFERENCES {
+        damages = &damages - &damages_of_restart(name);
+        if damages.is_empty() {
+            return;
+        }
     }
-    if !findings.is_empty() {
-        eprintln!("{}", application.output());
-    }
-    findings
+    panic!("only with Keyway: {damages:?}; {output}");
 }
 
 #[test]
 fn celery_survives_a_crash() {
-    assert_eq!(compare("celery_jobs.py", &[Fault::Crash]), [""; 0]);
+    let (mut site, mut application) = start_with_application("celery_jobs.py");
+    let damages = meet(&mut application, || cause(&mut site, Fault::Crash, 0));
+    assert_eq!(damages, BTreeSet::new(), "{}", application.output());
 }
 
 /// Reads a key of each group through one proxy, on one connection. Returns the replies that are not its value.
@@ -259,8 +268,7 @@ mod slow {
         ($($test:ident: $program:literal,)+) => {
             $(#[test]
             fn $test() {
-                let findings = compare($program, &[Fault::Crash, Fault::Hang, Fault::Promotion]);
-                assert!(findings.is_empty(), "{findings:#?}");
+                compare($program);
             })+
 
             #[test]
@@ -295,6 +303,11 @@ mod slow {
         symfony: "symfony_cache.php",
     }
 
+    /// The programs, each with the number of its blocked pops that take a job. A server cannot tell that the machine of their
+    /// proxy is lost, so each may take one job there.
+    const QUEUES: [(&str, usize); 4] =
+        [("celery_jobs.py", 1), ("rq_jobs.py", 1), ("sidekiq_jobs.rb", 10), ("bullmq", 0)];
+
     /// A sender may end with a write in flight, as it does with any server. It is started again.
     #[test]
     fn workers_survive_ten_crashes_and_three_lost_machines_behind_haproxy() {
@@ -309,8 +322,8 @@ mod slow {
             for key in &keys {
                 ask(&mut site.proxies[0].client(), &format!("SET {key} 1 EX 3600"));
             }
-            let mut applications = ["celery_jobs.py", "rq_jobs.py", "sidekiq_jobs.rb", "bullmq"]
-                .map(|name| Application::start(name, site.balancer_addr().unwrap(), 0));
+            let mut applications =
+                QUEUES.map(|(name, _)| Application::start(name, site.balancer_addr().unwrap(), 0));
             applications.iter_mut().for_each(Application::wait_for_progress);
 
             for number in 0..13 {
@@ -329,20 +342,12 @@ mod slow {
                 }
             }
 
-            for application in &mut applications {
-                let missing = missing_jobs(application, 2 * DEADLINE);
-                site.note(&format!(
-                    "{} has run {} jobs",
-                    application.name(),
-                    application.done_jobs()
-                ));
-                assert_eq!(
-                    missing,
-                    None,
-                    "{:?}; {}",
-                    application.missing_jobs(),
-                    application.output()
-                );
+            for (application, (_, waiting_pops)) in applications.iter_mut().zip(QUEUES) {
+                missing_jobs(application, DEADLINE / 2);
+                let missing = application.missing_jobs();
+                let (name, done) = (application.name(), application.done_jobs());
+                site.note(&format!("{name} has run {done} jobs, and misses {missing:?}"));
+                assert!(missing.len() <= waiting_pops * MACHINES, "{}", application.output());
             }
         });
     }
