@@ -250,10 +250,10 @@ settings! {
     session_output_bytes_max: ByteCount = 600 * MB;
     /// Interval of TCP keepalive on client connections. 0: off.
     session_keepalive_period: Period = Duration::from_secs(75);
-    /// What clients see if a server fails for longer than requests are held. `error`: an error that says
-    /// whether the request may have been executed. `disconnect`: a closed connection or LOADING, as when one
-    /// Redis restarts. The workers of job queues need that (docs/clients/failovers.md). It has no effect with
-    /// the dialects of `compat`.
+    /// What clients see if a server fails for longer than requests are held. `error`: an error that
+    /// says whether the request may have been executed. `disconnect`: a closed connection or
+    /// LOADING, as when one Redis restarts. The workers of job queues need that
+    /// (docs/clients/failovers.md). It has no effect with the dialects of `compat`.
     server_failures: ServerFailures = ServerFailures::Error;
     /// Disconnect a client after an error reply that the proxy itself caused, for example because a
     /// backend is down.

@@ -168,7 +168,7 @@ impl RequestFailure {
         Self::ALL.into_iter().find(|failure| failure.to_redis_client() == error)
     }
 
-    /// The same sentence with the prefix of a Redis that has just restarted.
+    /// The sentence of the error, with the prefix of a Redis that has just restarted.
     pub(crate) fn to_loading(self) -> String {
         let (_, sentence) = self.to_redis_client().split_once(' ').unwrap_or_default();
         format!("LOADING {sentence}")

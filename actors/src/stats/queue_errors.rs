@@ -13,8 +13,8 @@ use crate::message::client_error::RequestFailure;
 
 const KEPT: Duration = Duration::from_secs(3600);
 
-const WARNING: &str = "a client that uses blocking commands got an error because a server has failed, \
-                       which ends the workers of Celery and RQ: set `server_failures = \"disconnect\"`";
+const WARNING: &str = "a client that uses blocking commands got an error because a server has \
+    failed, which ends the workers of Celery and RQ: set `server_failures = \"disconnect\"`";
 
 /// The errors of clients that use blocking commands.
 #[derive(Debug, Default)]

@@ -154,7 +154,7 @@ impl<'s> Filter<'s> {
             && succession.is_none_or(|succession| succession.accepts(Side::New, self.id, encoded))
     }
 
-    /// The same for a replaced primary that is a replica now. `slot` is set for a notification.
+    /// Whether clients get a message of a replaced primary that is a replica now. `slot` is set for a notification.
     fn accepts_of_replica(
         &self,
         succession: &Succession,

@@ -62,7 +62,8 @@ impl Gap {
         if !self.is_counted && !subscribers.state.borrow().topics.is_empty() {
             self.is_counted = true;
             worker.counters.subscription_gaps_total.add(1);
-            slog::warn!(worker.log, "clients receive no messages from a server until it is connected again";
+            slog::warn!(worker.log,
+                "clients receive no messages from a server until it is connected again";
                 "backend" => %self.addr, "error" => %error);
         }
         if error.is_connection_refused() {

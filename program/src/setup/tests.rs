@@ -260,7 +260,7 @@ fn a_mistake_changes_nothing() {
         assert!(error.contains(cause) && !error.contains("secret"), "{line}: {error}");
     }
     assert_eq!(scene.files(), before);
-    for (text, cause) in [("format = 2", "later version"), ("key = 'secret", "damaged")] {
+    for (text, cause) in [("format = 3", "later version"), ("key = 'secret", "damaged")] {
         std::fs::write(scene.path("site.toml"), text).unwrap();
         assert!(scene.run("").unwrap_err().contains(cause));
     }

@@ -244,12 +244,15 @@ kinds! {
     "Proxies" {
         SilentProxy = "silent_proxy",
             "A proxy does not answer the dashboard, or refuses its password.",
-            "Its clients may have lost their connections. Slots cannot change meanwhile.",
+            "Its clients may have lost their connections. If its machine is lost, each of their \
+             blocked pops may still take an element. Slots cannot change meanwhile.",
             "Start it again, or correct the password. If it is gone for good, remove it with `keyway admin proxies remove ADDR --force`.";
         QueueErrors = "queue_errors",
-            "Within the last hour, a client that uses blocking commands got an error because a server had failed.",
+            "Within the last hour, a client that uses blocking commands got an error \
+             because a server had failed.",
             "The workers of Celery and RQ end at such an error, so jobs may pile up.",
-            "Check that the workers run. Set `server_failures = \"disconnect\"` for all proxies, and restart them.";
+            "Check that the workers run. Set `server_failures = \"disconnect\"` for all \
+             proxies, and restart them.";
         RefusedProxy = "refused_proxy",
             "A proxy was not added, because its slots may belong to another product or to a newer state.",
             "It keeps serving its own slots, or none.",
