@@ -159,7 +159,8 @@ fn idle_connections_are_also_replaced_after_a_refusal_on_a_shared_one() {
 #[test]
 fn a_server_that_is_down_is_logged_once() {
     // The fixture allows warnings about this address.
-    let mut proxy = KeywayProxy::options().argument("127.0.0.1:1").workers(1).start();
+    let options = KeywayProxy::options().argument("127.0.0.1:1").allow_log("server_failures");
+    let mut proxy = options.workers(1).start();
     let mut client = proxy.client();
     for _ in 0..10 {
         assert!(client.text(&["BLPOP", "a", "0"]).starts_with('-'));
@@ -167,4 +168,5 @@ fn a_server_that_is_down_is_logged_once() {
     }
     proxy.terminate();
     assert_eq!(proxy.log().text().matches("cannot open a connection for one client").count(), 1);
+    assert_eq!(proxy.log().text().matches("server_failures").count(), 1);
 }
