@@ -7,7 +7,7 @@
 //! old dashboard ◄── promote the best replica; the other replicas follow it, and later the old primary
 //! ```
 //!
-//! The rules are those of `failover.rs`, except for the leases, which old proxies do not have. `product/silence.rs` and
+//! The rules are those of `failover.rs`, except for the leases, which old proxies do not have. `product/failover/silence.rs` and
 //! `ha/choice.rs` have them.
 //!
 //! Old dashboards have no leader among these processes. So they act in the order of their addresses, [`TURN`] after

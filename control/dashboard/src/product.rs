@@ -9,13 +9,10 @@
 //! | `activities.rs` | what runs, and what may begin beside it                   |
 //! | `groups.rs`     | groups and their servers                                  |
 //! | `promotion.rs`  | a replica becomes the primary of its group                |
-//! | `silence.rs`    | since when a server has not answered the observers        |
-//! | `server_state.rs`, `recent.rs` | what servers report, now and lately        |
+//! | `server_state.rs` | what a server reports                                   |
 //! | `fitness.rs`    | whether a server is fit for a role, by its `profile.rs`   |
 //! | `growth.rs`     | how fast the memory of a primary grows                    |
-//! | `lineage.rs`    | what is stored about the data of a group                  |
-//! | `uneven_files.rs` | how far append-only files reach that grow unevenly      |
-//! | `compare.rs`    | what is wrong with a group, and the next steps            |
+//! | `failover.rs`   | who serves a group, and whose data may be replaced        |
 //! | `slots.rs`      | the assignment of slots, and requests for migrations      |
 //! | `batches.rs`    | which slots migrate next, and the states of a migration   |
 //! | `forms.rs`      | the slots as a proxy receives them                        |
@@ -40,24 +37,20 @@ use thiserror::Error;
 
 mod activities;
 mod batches;
-mod compare;
 pub(crate) mod copies;
 pub(crate) mod durability;
+pub(crate) mod failover;
 pub(crate) mod fitness;
 mod forms;
 mod groups;
 pub(crate) mod growth;
 mod import;
-mod lineage;
 pub(crate) mod profile;
 mod promotion;
 mod rebalance;
-mod recent;
 mod refusals;
 mod server_state;
-mod silence;
 mod slots;
-mod uneven_files;
 mod weighted;
 
 pub(crate) use activities::Operation;
@@ -65,19 +58,17 @@ pub use activities::{Activity, LATER};
 pub use batches::{
     Batch, BatchMethod, batch_with_source_user, followers, is_promoting, sources_of,
 };
-pub use compare::Candidate;
-pub(crate) use compare::{
-    Comparison, Mandate, PrimaryState, ReplicaState, RoleStep, Scene, Sight, compare,
-};
 pub use durability::Durability;
+pub use failover::{Candidate, RestartLoss, Silence};
+pub(crate) use failover::{
+    Comparison, Heir, Lineage, Loss, Mandate, PrimaryState, Recents, ReplicaState, RoleStep, Scene,
+    Sight, Standing, compare, is_clearly_more,
+};
 pub use fitness::FLAW_KINDS;
 pub use import::plan_import;
-pub use lineage::RestartLoss;
-pub(crate) use lineage::{Heir, Lineage, Standing, is_clearly_more};
 pub use promotion::{Cause, abort_promotion, begin_promotion, continue_promotion, switch_primary};
 pub(crate) use promotion::{check_migrations, slots_at_risk, undo_promotion};
 pub use rebalance::{RebalancePlan, plan_rebalance};
-pub(crate) use recent::{Loss, Recents};
 pub(crate) use refusals::MODULES_FIELD;
 pub(crate) use server_state::Position;
 pub(crate) use server_state::{
@@ -85,7 +76,6 @@ pub(crate) use server_state::{
     SCHEME_FIELD, SYNC_DELAY_FIELD, ServerState, followed,
 };
 pub use server_state::{ServerInfo, key_count};
-pub use silence::Silence;
 pub use slots::allow_eviction;
 pub(crate) use slots::{route_text, slots_text};
 pub use weighted::{Share, plan_by_weight, spread_weights};

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! all primaries ── this process: PING ──► one is silent
-//! silent ones   ── all dashboards and proxies: PING ──► `product/silence.rs` decides whether it is dead
+//! silent ones   ── all dashboards and proxies: PING ──► `product/failover/silence.rs` decides whether it is dead
 //! ```
 //!
 //! Bounds: one question at a time for each observer; an entry for each primary.

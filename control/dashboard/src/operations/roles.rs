@@ -5,7 +5,7 @@
 //!                                 └─► ask again ──► compare ──► store the lineage ──► other steps
 //! ```
 //!
-//! `product/compare.rs` decides; this file only executes. `roles/requests.rs` has the orders of operators.
+//! `product/failover.rs` decides; this file only executes. `roles/requests.rs` has the orders of operators.
 //!
 //! Bounds: one task for each group, and one for each replica that is parked or snapshot that is delayed; besides that, a server gets
 //! at most one role per [`RETRY_DELAY`].

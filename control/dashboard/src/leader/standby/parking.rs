@@ -1,6 +1,6 @@
 //! Parks the replicas of a primary that has returned with less data (INVARIANT F-13). That needs no leader and no store.
 //!
-//! `product/compare.rs` decides, from the last known lineage. That may be outdated, and the leader then lets the replica follow
+//! `product/failover.rs` decides, from the last known lineage. That may be outdated, and the leader then lets the replica follow
 //! again. So a replica is only parked once for each process of its primary, and a snapshot is only delayed for [`DELAY_TIME_MAX`].
 //!
 //! Bounds: [`PATIENCE`] for the store, and for replicas that delay the others.

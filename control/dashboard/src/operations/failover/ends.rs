@@ -4,7 +4,7 @@
 //! the leader's connection is closed ─► a new one is refused ─► most observers are refused, twice ─► the group is asked again
 //! ```
 //!
-//! A refusal proves nothing, because a firewall sends it, too. It only shortens a timer: `product/compare/ended.rs` and
+//! A refusal proves nothing, because a firewall sends it, too. It only shortens a timer: `product/failover/decide/ended.rs` and
 //! `in_sync/membership.rs` decide from the later answers of the other servers.
 //!
 //! Bounds: one task and one connection per server; one question per observer at a time.

@@ -1,4 +1,4 @@
-//! Tests for `compare.rs`: a group whose servers are described by their INFO.
+//! Tests for the comparison: a group whose servers are described by their INFO.
 
 mod ended;
 mod latest;
@@ -6,11 +6,14 @@ mod refusals;
 mod restarts;
 mod snapshot;
 
-use coordinator::codis3::GroupServer;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use coordinator::codis3::Group;
 use tokio::time::Instant;
 
 use super::*;
-use crate::product::lineage::Heir;
+use crate::product::server_state::ServerState;
 
 const P: &str = "p:1";
 const R: &str = "r:1";

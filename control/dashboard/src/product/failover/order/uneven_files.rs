@@ -5,8 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::lineage::FileSizes;
-use super::server_state::ServerState;
+use crate::product::failover::lineage::FileSizes;
+use crate::product::server_state::ServerState;
 
 /// After a rewrite or a synchronization, only one of two files gets a SELECT.
 const UNEVEN_BYTES_MAX: u64 = 25;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::server_state::ServerState;
+use crate::product::server_state::ServerState;
 
 const RUNS_MAX: usize = 4;
 const OFFSETS_MAX: usize = 120;

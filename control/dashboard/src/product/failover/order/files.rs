@@ -3,13 +3,12 @@
 //! The file grows with the replication stream, except for messages, and with the files of the replicas. The sizes of these are
 //! stored, so they also count after a restart of all processes. With uneven files (`uneven_files.rs`), growth proves nothing.
 
-use super::{Comparing, PrimaryState};
-use crate::product::lineage::{
-    BeforeRestart, CoveredFile, Extent, FileSizes, KnownServer, Standing,
-};
-use crate::product::recent::Recent;
-use crate::product::server_state::{Position, ServerState};
-use crate::product::uneven_files::UnevenFiles;
+use super::uneven_files::UnevenFiles;
+use crate::product::failover::PrimaryState;
+use crate::product::failover::lineage::{CoveredFile, Extent, FileSizes, KnownServer, Standing};
+use crate::product::failover::observe::Comparing;
+use crate::product::failover::recent::Recent;
+use crate::product::server_state::ServerState;
 
 /// What a replication stream can have more than an append-only file at its end: a PING, the REPLCONF GETACK of a shutdown, or both.
 const STREAM_SURPLUS_BYTES: [u64; 4] = [0, 14, 37, 14 + 37];
@@ -19,7 +18,7 @@ pub(super) const GROWTH_BYTES_MIN: u64 = 8 << 20;
 
 /// What the append-only file of a new process contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FileContent {
+pub(crate) enum FileContent {
     /// Less than a replica, or there is no such file.
     Short,
     /// All writes that replicas have received.
@@ -29,7 +28,7 @@ pub(super) enum FileContent {
 }
 
 /// The sizes to store for a connected replica.
-pub(super) fn file_sizes(
+pub(crate) fn file_sizes(
     stored: Option<FileSizes>,
     replica: &ServerState,
     primary: &ServerState,
@@ -50,7 +49,7 @@ pub(super) fn file_sizes(
 
 impl Comparing<'_> {
     /// What to store about the uneven files of a connected replica. Only durable writes need current marks.
-    pub(super) fn uneven_files(
+    pub(crate) fn uneven_files(
         &self,
         known: &KnownServer,
         replica: &ServerState,
@@ -64,11 +63,11 @@ impl Comparing<'_> {
     }
 
     /// The files of a replica that a new process of the primary contains.
-    pub(super) fn covered_file(&self, addr: &str, primary: &ServerState) -> Option<CoveredFile> {
+    pub(crate) fn covered_file(&self, addr: &str, primary: &ServerState) -> Option<CoveredFile> {
         let known =
-            self.lineage.servers.get(addr).filter(|known| known.standing == Standing::Copy)?;
-        let is_next = primary.run_id != self.lineage.run_id
-            && self.lineage.impostor.is_none()
+            self.lineage().servers.get(addr).filter(|known| known.standing == Standing::Copy)?;
+        let is_next = primary.run_id != self.lineage().run_id
+            && self.lineage().impostor.is_none()
             && !self.has_run_between(primary);
         let sizes = known.file_sizes.filter(|_| is_next && primary.aof_bytes.is_some())?;
         let loaded = self.scene.recents.loaded_bytes(self.addr).filter(|bytes| *bytes > 0)?;
@@ -92,7 +91,7 @@ impl Comparing<'_> {
     }
 
     /// Whether a new process of the primary seems to contain the file that a replica has now. That does not replace the file.
-    pub(super) fn is_in_file(
+    pub(crate) fn is_in_file(
         &self,
         addr: &str,
         replica: &ServerState,
@@ -103,7 +102,7 @@ impl Comparing<'_> {
     }
 
     /// Whether the primary had a process that no leader has accepted. Its writes may hide what its file lacked.
-    pub(super) fn has_run_between(&self, state: &ServerState) -> bool {
+    pub(crate) fn has_run_between(&self, state: &ServerState) -> bool {
         let accepted = self.recent().and_then(Recent::last_seen);
         self.scene
             .recents
@@ -111,40 +110,19 @@ impl Comparing<'_> {
             .any(|run| run.run_id != state.run_id && run.last_seen() > accepted)
     }
 
-    /// Such a file has no replication id. The best replicas can still take over if the primary crashes again.
-    pub(super) fn note_current_replicas(&mut self) {
-        let offset = |state| self.lineage.extent(state).map(|extent| extent.offset);
-        let best = self.answering().filter_map(|(_, state)| offset(state)).max();
-        let current = self.answering().filter(|(addr, state)| {
-            best.is_some()
-                && offset(state) == best
-                && state.link.is_some()
-                && self.currency(addr).is_ok()
-        });
-        for (addr, state) in Vec::from_iter(current) {
-            if let Some((known, id)) = self.lineage.servers.get_mut(addr).zip(state.history.clone())
-            {
-                known.before_restart = Some(BeforeRestart {
-                    position: Position { id, offset: state.offset },
-                    time: self.scene.now,
-                });
-            }
-        }
-    }
-
-    /// The extent of such a replica, until another one has copied the primary.
-    pub(super) fn extent_before_restart(&self, addr: &str, state: &ServerState) -> Option<Extent> {
-        let position = &self.lineage.servers.get(addr)?.before_restart.as_ref()?.position;
+    /// The extent of a replica that was up to date when its primary restarted, until another one has copied the primary.
+    pub(crate) fn extent_before_restart(&self, addr: &str, state: &ServerState) -> Option<Extent> {
+        let position = &self.lineage().servers.get(addr)?.before_restart.as_ref()?.position;
         let has_id =
             state.history.as_ref() == Some(&position.id) || state.branch.as_ref() == Some(position);
-        let is_best = self.answering().all(|(_, other)| self.lineage.extent(other).is_none());
+        let is_best = self.answering().all(|(_, other)| self.lineage().extent(other).is_none());
         (has_id && state.offset == position.offset && !state.is_loading && is_best)
             .then_some(Extent { offset: 0, has_diverged: false, has_own_writes: false })
     }
 
     /// An append-only file has no replication id, but it grows with the replication stream.
-    pub(super) fn judge_file(&self, state: &ServerState) -> FileContent {
-        let Some(bytes) = state.aof_bytes.filter(|_| state.run_id != self.lineage.run_id) else {
+    pub(crate) fn judge_file(&self, state: &ServerState) -> FileContent {
+        let Some(bytes) = state.aof_bytes.filter(|_| state.run_id != self.lineage().run_id) else {
             return FileContent::Short;
         };
         let loaded = self.scene.recents.loaded_bytes(self.addr);

@@ -14,17 +14,14 @@ use std::time::Duration;
 
 use coordinator::codis3::GroupServer;
 
-use super::{Comparing, PrimaryState, Sight, is_synced};
+use crate::product::failover::lineage::Standing;
+use crate::product::failover::observe::Comparing;
+use crate::product::failover::{PrimaryState, Sight, is_synced};
 use crate::product::fitness::would_lose;
-use crate::product::lineage::Standing;
-use crate::product::recent::BEHIND_MAX;
 use crate::product::server_state::ServerState;
 
 /// Redis reports times in whole seconds, and both ends of an interval are rounded.
 const ROUNDING: Duration = Duration::from_millis(1500);
-
-/// If no dashboard has ever seen the primary, a replica may have lost its connection so long before it was found dead.
-const DISCONNECTED_MAX: Duration = Duration::from_secs(70);
 
 /// The replica that takes over.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +34,7 @@ pub struct Candidate {
 
 impl Comparing<'_> {
     /// The best replica, or the reason why none can take over.
-    pub(super) fn choose(&self, primary: &PrimaryState) -> Result<Candidate, String> {
+    pub(crate) fn choose(&self, primary: &PrimaryState) -> Result<Candidate, String> {
         if self.others.is_empty() {
             return Err("the group has no replica".to_owned());
         }
@@ -64,7 +61,7 @@ impl Comparing<'_> {
                     let is_maintained = self.scene.maintained.contains(addr);
                     possible.push((
                         (
-                            self.lineage.has_refused(addr),
+                            self.lineage().has_refused(addr),
                             Reverse(offset),
                             would_lose(state),
                             is_maintained,
@@ -93,42 +90,12 @@ impl Comparing<'_> {
         is_replica && idle_for.is_some_and(|time| time + ROUNDING < silent_for)
     }
 
-    /// Whether a replica has kept running, and has all writes that a dashboard has seen.
-    pub(super) fn has_last_writes(&self, addr: &str) -> bool {
-        self.state(addr).is_some_and(|state| state.run_id == self.lineage.server(addr).run_id)
-            && !self.lineage.has_refused(addr)
-            && self
-                .extent(addr)
-                .is_some_and(|own| self.recent().is_none_or(|last| own.offset >= last.offset()))
-    }
-
-    /// See [`super::Comparison::complete`].
-    pub(super) fn is_complete_member(&self, addr: &str) -> bool {
-        self.scene.members.is_some()
-            && self.state(addr).is_some_and(|state| self.check_in_sync(addr, state).is_ok())
-            && self.currency(addr).is_ok()
-    }
-
-    /// With durable writes, why a process may lack acknowledged writes.
-    fn check_in_sync(&self, addr: &str, state: &ServerState) -> Result<(), &'static str> {
-        let Some(members) = &self.scene.members else { return Ok(()) };
-        // INVARIANT I-5.
-        if self.lineage.has_refused(addr) {
-            return Err("has refused commands, so it may lack acknowledged writes");
-        }
-        // INVARIANT I-2.
-        if members.get(addr) != Some(&state.run_id) {
-            return Err("is not in sync, so it may lack acknowledged writes");
-        }
-        Ok(())
-    }
-
     /// Whether a promotion that was given up has detached a server, and the primary has continued without it.
     fn is_left_behind(&self, addr: &str, state: &ServerState, offset: u64) -> bool {
-        let accepted = match self.lineage.heir.as_ref().filter(|heir| heir.addr == addr) {
+        let accepted = match self.lineage().heir.as_ref().filter(|heir| heir.addr == addr) {
             // The return of the primary may not have been stored.
             Some(heir) => heir.primary_offset.max(offset),
-            None if self.lineage.server(addr).standing == Standing::Superseded => offset,
+            None if self.lineage().server(addr).standing == Standing::Superseded => offset,
             None => return false,
         };
         state.link.is_none() && self.recent().is_some_and(|last| last.offset() > accepted)
@@ -138,9 +105,9 @@ impl Comparing<'_> {
     fn rank(&self, server: &GroupServer, state: &ServerState) -> Result<u64, String> {
         let offset = self.currency(&server.addr)?;
         self.check_in_sync(&server.addr, state)?;
-        let has_refused = self.lineage.has_refused(&server.addr);
+        let has_refused = self.lineage().has_refused(&server.addr);
         // Migrations have not waited for it.
-        let is_heir = self.lineage.heir.as_ref().is_some_and(|heir| heir.addr == server.addr);
+        let is_heir = self.lineage().heir.as_ref().is_some_and(|heir| heir.addr == server.addr);
         let has_all = self.recent().is_some_and(|last| offset >= last.offset());
         let has_enough = has_all || has_refused || self.scene.members.is_some();
         if !(is_synced(server) || is_heir || (has_enough && !self.scene.is_migrating)) {
@@ -161,53 +128,5 @@ impl Comparing<'_> {
             return Err(format!("refuses to change its role ({refusal})"));
         }
         Ok(offset)
-    }
-
-    /// The offset of a server that has the data of the group, and is not behind (INVARIANT F-3).
-    pub(super) fn currency(&self, addr: &str) -> Result<u64, String> {
-        let known = self.lineage.server(addr);
-        let Some((extent, state)) = self.extent(addr).zip(self.state(addr)) else {
-            let is_empty = self.state(addr).is_some_and(|state| state.keys == 0);
-            return Err(match (is_empty, known.standing) {
-                (true, _) => "has never had the data".to_owned(),
-                (false, Standing::Copy)
-                    if self.state(addr).is_some_and(|state| state.run_id == known.run_id)
-                        && known.is_behind =>
-                {
-                    "has not finished its synchronization, so the age of its data is unknown"
-                        .to_owned()
-                }
-                (false, Standing::Copy) => {
-                    "has restarted or followed another server, so the age of its data is unknown"
-                        .to_owned()
-                }
-                (false, _) => "does not have the history of the primary".to_owned(),
-            });
-        };
-        // It may have been flushed after the last answer of the primary.
-        let is_emptied = self.recent().is_some_and(|last| {
-            last.offset() == state.offset
-                && last.history == state.history
-                && state.keys < last.keys / 2
-        });
-        if known.lacks_keys || is_emptied {
-            return Err("lacks keys of the primary".to_owned());
-        }
-        if extent.has_diverged {
-            return Err("has the outdated data of an earlier primary".to_owned());
-        }
-        let down_for = state.link.as_ref().and_then(|link| link.down_for).unwrap_or_default();
-        let silent_for = self.scene.mandate.dead_for.unwrap_or_default();
-        if self.lineage.run_id.is_empty() && down_for > silent_for + DISCONNECTED_MAX {
-            return Err(format!("has had no connection for {} seconds", down_for.as_secs()));
-        }
-        match self.recent().and_then(|last| last.is_behind(extent.offset)) {
-            Some(false) => Ok(extent.offset),
-            None if known.run_id != state.run_id => {
-                Err("has restarted, so the age of its data is unknown".to_owned())
-            }
-            None if !known.is_behind => Ok(extent.offset),
-            _ => Err(format!("was more than {} seconds behind", BEHIND_MAX.as_secs())),
-        }
     }
 }

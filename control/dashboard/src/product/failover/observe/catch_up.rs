@@ -3,9 +3,10 @@
 //! The group may have other servers or another primary now. And the primary may have stopped before its replication id was
 //! stored: that happens up to a second after the id has changed.
 
-use super::{Comparing, Sight, is_synced};
-use crate::product::lineage::{KnownServer, Standing};
-use crate::product::recent::Recent;
+use super::Comparing;
+use crate::product::failover::lineage::{KnownServer, Standing};
+use crate::product::failover::recent::Recent;
+use crate::product::failover::{Sight, is_synced};
 use crate::product::server_state::ServerState;
 
 impl Comparing<'_> {

@@ -4,8 +4,9 @@
 //! F-24 a primary has ended if most observers were refused twice, and afterwards no replica is connected to it.
 //! F-25 it is only replaced early if its quick restart would save no acknowledged write.
 
-use super::{Candidate, Comparing, PrimaryState};
-use crate::product::recent::Recent;
+use crate::product::failover::observe::Comparing;
+use crate::product::failover::recent::Recent;
+use crate::product::failover::{Candidate, PrimaryState};
 use crate::product::server_state::ServerState;
 
 impl Comparing<'_> {

@@ -3,8 +3,9 @@
 //! Parking needs several answers of the replica within `repl-diskless-sync-delay`. A replica can be too slow for that, or
 //! unreachable for the dashboard. The delay begins again whenever the primary disconnects its replicas, which needs none of them.
 
-use super::{Comparing, PrimaryState, RoleStep, Sight};
-use crate::product::lineage::Standing;
+use crate::product::failover::lineage::Standing;
+use crate::product::failover::observe::Comparing;
+use crate::product::failover::{PrimaryState, RoleStep, Sight};
 
 impl Comparing<'_> {
     /// `steps` show the servers that answer, and are at risk.
@@ -17,13 +18,13 @@ impl Comparing<'_> {
             Sight::Answer(_) => false,
             Sight::Silent(_) => true,
             // In a new group, nothing suggests a restart.
-            Sight::Unasked => !self.lineage.primary.is_empty(),
+            Sight::Unasked => !self.lineage().primary.is_empty(),
         };
         let is_at_risk = |addr: &String, may_have_more: bool| {
             steps.iter().any(|step| matches!(step, RoleStep::Park(parked) if parked == addr))
                 || (may_have_more && is_unknown(addr))
         };
-        let standing = |addr| self.lineage.server(addr).standing;
+        let standing = |addr| self.lineage().server(addr).standing;
         let mut others = self.others.iter().map(|one| &one.addr);
         match primary {
             // It may list a replica under another address than the product has.
@@ -34,7 +35,8 @@ impl Comparing<'_> {
             PrimaryState::Serving => {
                 // Both times are whole seconds.
                 let started = self.scene.now.saturating_sub(state.uptime.as_secs() + 1);
-                let has_lost = self.lineage.loss.as_ref().is_some_and(|loss| loss.time >= started);
+                let has_lost =
+                    self.lineage().loss.as_ref().is_some_and(|loss| loss.time >= started);
                 state.replicas.iter().all(|(addr, is_online)| {
                     !is_online
                         && others.clone().any(|other| other == addr)

@@ -11,9 +11,9 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use super::refusals::RefusalRecord;
-use super::server_state::{Position, ServerState};
-use super::uneven_files::UnevenFiles;
+use super::order::uneven_files::UnevenFiles;
+use crate::product::refusals::RefusalRecord;
+use crate::product::server_state::{Position, ServerState};
 
 const SPANS_MAX: usize = 8;
 

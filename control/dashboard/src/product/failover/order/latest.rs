@@ -9,10 +9,11 @@
 use std::time::Duration;
 
 use super::files::GROWTH_BYTES_MIN;
-use super::{Candidate, Comparing};
-use crate::product::lineage::{FileSizes, Standing};
+use super::uneven_files::{FileMark, UnevenFiles};
+use crate::product::failover::Candidate;
+use crate::product::failover::lineage::{FileSizes, Standing};
+use crate::product::failover::observe::Comparing;
 use crate::product::server_state::ServerState;
-use crate::product::uneven_files::{FileMark, UnevenFiles};
 
 /// What a process appends for an expired key: at least, and with a name of usual length.
 const DELETION_BYTES_MIN: i128 = 20;
@@ -118,15 +119,16 @@ pub(crate) struct Latest {
 
 impl Comparing<'_> {
     /// The replica that has to serve instead of the primary.
-    pub(super) fn latest_member(&self) -> Option<Latest> {
+    pub(crate) fn latest_member(&self) -> Option<Latest> {
         #[cfg(feature = "sim")]
         if crate::sim::has_defect(crate::sim::Defect::ShorterFile) {
             return None;
         }
         let all =
             Vec::from_iter(self.answering().filter_map(|(addr, _)| Some((addr, self.ends(addr)?))));
-        let ahead =
-            all.iter().filter(|(addr, ends)| ends.lead() > 0 && !self.lineage.is_incomplete(addr));
+        let ahead = all
+            .iter()
+            .filter(|(addr, ends)| ends.lead() > 0 && !self.lineage().is_incomplete(addr));
         let (addr, best) = *ahead.max_by_key(|(_, ends)| ends.lead())?;
         let older = all
             .iter()
@@ -146,28 +148,28 @@ impl Comparing<'_> {
     }
 
     /// Whether all members have restarted, and nothing shows whether this one or the primary has the later writes.
-    pub(super) fn is_unordered_member(&self, addr: &str) -> bool {
+    pub(crate) fn is_unordered_member(&self, addr: &str) -> bool {
         self.has_restarted_with_all(addr) && self.ends(addr).is_none()
     }
 
     /// Whether all members have restarted, and the primary has all writes of this one.
-    pub(super) fn is_older_member(&self, addr: &str, primary: &ServerState) -> bool {
+    pub(crate) fn is_older_member(&self, addr: &str, primary: &ServerState) -> bool {
         self.first_ends(addr, primary).is_some_and(|ends| ends.primary.covers(ends.replica))
     }
 
     /// The same, or an estimate says so.
-    pub(super) fn is_earlier_member(&self, addr: &str, primary: &ServerState) -> bool {
+    pub(crate) fn is_earlier_member(&self, addr: &str, primary: &ServerState) -> bool {
         self.first_ends(addr, primary).is_some_and(|ends| ends.lead() <= 0)
     }
 
     /// The ends, unless the primary has had a further process, whose writes may hide what its file lacked.
     fn first_ends(&self, addr: &str, primary: &ServerState) -> Option<Ends> {
         self.ends(addr)
-            .filter(|_| self.lineage.impostor.is_none() && !self.has_run_between(primary))
+            .filter(|_| self.lineage().impostor.is_none() && !self.has_run_between(primary))
     }
 
     /// Whether a member and the primary may soon have deleted the same keys, which makes their files comparable.
-    pub(super) fn awaits_expiry(&self, addr: &str) -> bool {
+    pub(crate) fn awaits_expiry(&self, addr: &str) -> bool {
         let is_deleting = |addr| {
             self.state(addr).is_some_and(|state| state.link.is_none() && state.uptime < EXPIRY_TIME)
         };
@@ -176,10 +178,10 @@ impl Comparing<'_> {
     }
 
     /// Whether this is a member, and all members have restarted and loaded since the group was last served.
-    pub(super) fn has_restarted_with_all(&self, addr: &str) -> bool {
+    pub(crate) fn has_restarted_with_all(&self, addr: &str) -> bool {
         self.scene.members.as_ref().is_some_and(|members| {
             members.contains_key(addr)
-                && members.get(self.addr) == Some(&self.lineage.run_id)
+                && members.get(self.addr) == Some(&self.lineage().run_id)
                 && members.iter().all(|(addr, run_id)| {
                     self.state(addr)
                         .is_some_and(|state| state.run_id != *run_id && !state.is_loading)
@@ -189,7 +191,7 @@ impl Comparing<'_> {
 
     /// `None`: it is unknown.
     fn ends(&self, addr: &str) -> Option<Ends> {
-        let known = self.lineage.servers.get(addr).filter(|known| {
+        let known = self.lineage().servers.get(addr).filter(|known| {
             known.standing == Standing::Copy && self.has_restarted_with_all(addr)
         })?;
         let primary = self.state(self.addr).filter(|state| !state.is_linked())?;
@@ -206,7 +208,7 @@ impl Comparing<'_> {
             return Some(known.uneven_files.map_or(ends, |files| ends.estimated(stored, files)));
         }
         let end = |state| {
-            let extent = self.lineage.extent(state).filter(|extent| !extent.has_diverged)?;
+            let extent = self.lineage().extent(state).filter(|extent| !extent.has_diverged)?;
             Some(DataEnd { bytes: extent.offset.into(), ..DataEnd::default() })
         };
         Some(Ends { replica: end(replica)?, primary: end(primary)? })

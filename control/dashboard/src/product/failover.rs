@@ -1,0 +1,52 @@
+//! The rules of failover: who serves a group, and whose data may be replaced. docs/internals/failover.md explains them.
+//!
+//! ```text
+//! the group, its lineage, the last answers ──► observe ──► the next lineage, the states ──► decide ──► steps
+//!                                                 └──► judge ──► order ◄─────────────────────┘
+//! ```
+//!
+//! Pure. Nothing depends on what was done before: a step that has failed is part of the next comparison again.
+//! `operations/roles.rs` executes the steps. `status`, the page, the metrics and `drill` show the same comparison.
+//!
+//! | file                        | question                                                |
+//! |-----------------------------|---------------------------------------------------------|
+//! | `scene.rs`, `comparison.rs` | what goes into a comparison, and what comes out?        |
+//! | `lineage.rs`, `recent.rs`   | what is stored about a group, and what is only in memory? |
+//! | `silence.rs`                | is a primary dead?                                      |
+//! | `observe.rs`                | what has changed since the lineage was stored?          |
+//! | `judge.rs`                  | what is the state of each server?                       |
+//! | `order.rs`                  | does one server have the writes of another one?         |
+//! | `decide.rs`                 | what happens next?                                      |
+
+mod comparison;
+mod decide;
+mod judge;
+mod lineage;
+mod observe;
+mod order;
+mod recent;
+mod scene;
+mod silence;
+
+use coordinator::codis3::{GroupServer, SyncState};
+
+pub(crate) use self::comparison::{Comparison, PrimaryState, ReplicaState, RoleStep};
+pub use self::decide::choice::Candidate;
+pub use self::lineage::RestartLoss;
+pub(crate) use self::lineage::{Heir, Lineage, Standing, is_clearly_more};
+pub(crate) use self::recent::{Loss, Recents};
+pub(crate) use self::scene::{Mandate, Scene, Sight};
+pub use self::silence::Silence;
+
+/// Compares a group with what its servers report. `None`: it has no server.
+pub(crate) fn compare<'a>(scene: &'a Scene<'a>, stored: &Lineage) -> Option<Comparison> {
+    observe::observe(scene, stored).map(decide::decide)
+}
+
+/// Whether proxies may read from a server, and migrations wait for it.
+fn is_synced(server: &GroupServer) -> bool {
+    matches!(server.action.state, SyncState::Nothing | SyncState::Synced)
+}
+
+#[cfg(test)]
+mod tests;

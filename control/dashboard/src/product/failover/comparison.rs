@@ -1,0 +1,129 @@
+//! The result of a comparison: the state of each server of a group, and the next steps.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coordinator::codis3::SyncState;
+
+use super::decide::choice::Candidate;
+use super::lineage::{Extent, Lineage};
+use super::order::latest::Latest;
+
+/// The state of a primary.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum PrimaryState {
+    Unasked,
+    /// It does not answer this dashboard.
+    Silent,
+    /// It is the accepted process, and a primary.
+    Serving,
+    /// It has the data, but is a replica: perhaps one with a connection to this server of its group.
+    Demoted(Option<String>),
+    /// It has restarted, and its data cannot be compared yet.
+    Undecided,
+    /// It lacks data that another server has.
+    Lost,
+}
+
+/// The state of a server that should be a replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ReplicaState {
+    Unasked,
+    Silent,
+    /// The primary does not serve the group, so this server is left as it is.
+    Waiting,
+    /// It receives the writes of the primary.
+    Following,
+    /// It says so, but lacks writes that are older than [`BEHIND_MAX`](super::recent::BEHIND_MAX).
+    Behind,
+    /// It receives the writes, but lacks keys of the primary.
+    Incomplete,
+    /// It receives the writes, but has refused some.
+    Refusing,
+    /// It receives the data of the primary, or loads its own.
+    Loading,
+    /// It follows the primary, but has no connection.
+    Disconnected,
+    /// It is a primary, or follows this other address.
+    Astray(Option<String>),
+    /// It does not follow, and may have the only copy of some keys.
+    OnlyCopy,
+    /// It cannot load the snapshots of the primary.
+    TooOld,
+    /// It is the same process as this server.
+    Twin(String),
+}
+
+impl ReplicaState {
+    /// Whether it receives the writes of the primary.
+    pub(super) fn is_connected(&self) -> bool {
+        matches!(self, Self::Following | Self::Behind | Self::Incomplete | Self::Refusing)
+    }
+}
+
+/// A change that brings a group closer to what it should be.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum RoleStep {
+    /// This replica stops following, and keeps its data.
+    Park(String),
+    /// This server follows the primary.
+    Follow(String),
+    /// This replica gets a snapshot of the primary, although it could continue.
+    Refill(String),
+    /// The primary stops being a replica.
+    Lead,
+    /// The product notes whether this server has the primary's data.
+    Mark(String, SyncState),
+    /// The candidate replaces the primary.
+    TakeOver(String),
+    /// This server becomes the primary of the product, because the primary follows it.
+    Adopt(String),
+}
+
+/// The result of [`compare`](super::compare).
+#[derive(Clone, Debug)]
+pub(crate) struct Comparison {
+    /// To be stored if it has changed.
+    pub(crate) lineage: Lineage,
+    pub(crate) primary: PrimaryState,
+    /// All other servers, in the order of the group.
+    pub(crate) replicas: Vec<(String, ReplicaState)>,
+    /// How much of the data each server has, by address.
+    pub(crate) extents: BTreeMap<String, Extent>,
+    /// The servers that were not behind when the primary was last seen.
+    pub(crate) current: BTreeSet<String>,
+    /// The members of the in-sync set that have kept running, so they have all acknowledged writes.
+    pub(crate) complete: BTreeSet<String>,
+    /// The server that has most of the keys which the serving primary has lost.
+    pub(crate) rescuer: Option<String>,
+    /// The replica that takes over, or why none does.
+    pub(crate) candidate: Result<Candidate, String>,
+    /// Set if all members of the in-sync set have restarted, and the candidate has the latest writes.
+    pub(crate) latest: Option<Latest>,
+    /// After such a restart, the members of which it is unknown whether their writes end before those of the primary.
+    pub(crate) unordered: BTreeSet<String>,
+    /// Why the candidate does not take over by itself.
+    pub(crate) obstacle: Option<String>,
+    /// The process of the primary has ended, and the candidate takes over without the timer.
+    pub(crate) has_ended: bool,
+    /// The primary, if it is about to overwrite a server that is not parked yet. It must disconnect its replicas.
+    pub(crate) harmful_sender: Option<String>,
+    pub(crate) steps: Vec<RoleStep>,
+}
+
+impl Comparison {
+    /// The servers that answer, but do not have their role.
+    pub(crate) fn wrong_roles(&self) -> impl Iterator<Item = &String> {
+        let is_wrong = |verdict: &ReplicaState| {
+            matches!(
+                verdict,
+                ReplicaState::Astray(_)
+                    | ReplicaState::OnlyCopy
+                    | ReplicaState::TooOld
+                    | ReplicaState::Twin(_)
+            )
+        };
+        let primary = matches!(self.primary, PrimaryState::Demoted(_) | PrimaryState::Lost);
+        let replicas = self.replicas.iter().filter(move |(_, verdict)| is_wrong(verdict));
+        replicas.map(|(addr, _)| addr).chain(primary.then_some(&self.lineage.primary))
+    }
+}

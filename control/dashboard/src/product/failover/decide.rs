@@ -1,0 +1,91 @@
+//! Decides what happens next in an observed group. That changes nothing, not even the lineage.
+//!
+//! | file          | question                                        |
+//! |---------------|-------------------------------------------------|
+//! | `choice.rs`   | which replica takes over?                       |
+//! | `ended.rs`    | may it do that without the timer?               |
+//! | `steps.rs`    | who serves, who follows, and who is parked?     |
+//! | `snapshot.rs` | would the snapshot of the primary destroy data? |
+
+pub(super) mod choice;
+mod ended;
+mod snapshot;
+mod steps;
+
+use std::collections::BTreeSet;
+
+use super::observe::{Comparing, Observed};
+use super::{Comparison, PrimaryState, ReplicaState};
+
+/// After this time, a primary that has returned without its data may have writes of clients. An operator decides then.
+const IMPOSTOR_SECONDS_MAX: u64 = 60;
+
+pub(super) fn decide(Observed { group, primary, replicas }: Observed<'_>) -> Comparison {
+    let latest = if primary == PrimaryState::Lost { group.latest_member() } else { None };
+    let candidate = match &latest {
+        Some(latest) => Ok(latest.candidate.clone()),
+        None => group.choose(&primary),
+    };
+    let obstacle = group.obstacle(&primary);
+    let successor = if obstacle.is_none() { candidate.as_ref().ok() } else { None };
+    let has_ended = successor.is_some_and(|successor| group.may_replace_early(&primary, successor));
+    let steps = group.steps(&primary, &replicas, successor, has_ended);
+
+    let servers = group.scene.group.servers.iter();
+    let extents = servers.filter_map(|one| Some((one.addr.clone(), group.extent(&one.addr)?)));
+    Comparison {
+        extents: extents.collect(),
+        current: group.servers_where(|addr| group.currency(addr).is_ok()),
+        complete: group.servers_where(|addr| group.is_complete_member(addr)),
+        unordered: group
+            .servers_where(|addr| addr != group.addr && group.is_unordered_member(addr)),
+        rescuer: group.rescuer(&replicas),
+        harmful_sender: group.is_snapshot_harmful(&primary, &steps).then(|| group.addr.to_owned()),
+        lineage: group.into_lineage(),
+        primary,
+        replicas,
+        candidate,
+        latest,
+        obstacle,
+        has_ended,
+        steps,
+    }
+}
+
+impl Comparing<'_> {
+    fn servers_where(&self, condition: impl Fn(&str) -> bool) -> BTreeSet<String> {
+        let addrs = self.scene.group.servers.iter().map(|server| &server.addr);
+        addrs.filter(|addr| condition(addr)).cloned().collect()
+    }
+
+    /// Why no replica takes over by itself.
+    fn obstacle(&self, primary: &PrimaryState) -> Option<String> {
+        let mandate = self.scene.mandate;
+        if self.lineage().restores_until.is_some() {
+            return Some("an operator restores it from a file".to_owned());
+        }
+        if *primary != PrimaryState::Lost {
+            return mandate.obstacle_if_dead.clone();
+        }
+        let since = self.lineage().impostor.as_ref().map_or(0, |impostor| impostor.time);
+        let is_old =
+            self.lineage().run_id.is_empty() || self.scene.now > since + IMPOSTOR_SECONDS_MAX;
+        let has_keys = self.state(self.addr).is_some_and(|state| state.keys > 0);
+        mandate.obstacle_if_lost.clone().or_else(|| {
+            let is_open = self.lineage().run_id.is_empty() || (is_old && has_keys);
+            is_open.then(|| "clients may have written to it since".to_owned())
+        })
+    }
+
+    /// The server that has most of the keys which the serving primary has lost.
+    fn rescuer(&self, replicas: &[(String, ReplicaState)]) -> Option<String> {
+        let keys = |addr: &str| self.state(addr).map_or(0, |state| state.keys);
+        let kept = replicas
+            .iter()
+            .filter(|(_, verdict)| *verdict == ReplicaState::OnlyCopy)
+            .map(|(addr, _)| addr);
+        kept.filter(|addr| self.lineage().server(addr).has_lost_keys(keys(addr), keys(self.addr)))
+            .max_by_key(|addr| keys(addr))
+            .cloned()
+    }
+}

@@ -1,0 +1,153 @@
+//! The steps that give each server of a group its role.
+//!
+//! Invariants:
+//! F-12 a server only gets the order to follow a primary that answers and has the group's data.
+//! F-13 a replica is parked while the process at its primary's address lacks data that the replica has. Until then, that process
+//! is kept from sending its snapshot.
+
+use coordinator::codis3::{GroupServer, SyncState};
+
+use crate::product::failover::lineage::Standing;
+use crate::product::failover::observe::Comparing;
+use crate::product::failover::{Candidate, PrimaryState, ReplicaState, RoleStep, is_synced};
+use crate::product::refusals::RefusalRecord;
+use crate::product::server_state::{PARKED, ServerState};
+
+impl Comparing<'_> {
+    /// `successor`: the candidate, if it may take over by itself.
+    pub(super) fn steps(
+        &self,
+        primary: &PrimaryState,
+        replicas: &[(String, ReplicaState)],
+        successor: Option<&Candidate>,
+        has_ended: bool,
+    ) -> Vec<RoleStep> {
+        let mandate = self.scene.mandate;
+        let is_dead = mandate.dead_for.is_some() || has_ended;
+        let successor = successor.filter(|_| is_dead || *primary == PrimaryState::Lost);
+        // A primary that answers again is only replaced without a loss, so its successor has to catch up.
+        let is_linked = |it: &&Candidate| self.state(&it.addr).is_some_and(ServerState::is_linked);
+        let successor = successor.filter(|it| *primary != PrimaryState::Serving || is_linked(it));
+        // A dead primary may restart at any time, also during its failover.
+        let may_restart = is_dead && mandate.repairs_roles;
+        let mut steps = Vec::new();
+        for (server, (addr, verdict)) in self.others.iter().zip(replicas) {
+            let Some(state) = self.state(addr) else { continue };
+            // INVARIANT F-13.
+            let is_at_risk = match primary {
+                PrimaryState::Serving => {
+                    matches!(verdict, ReplicaState::OnlyCopy | ReplicaState::TooOld)
+                }
+                PrimaryState::Lost | PrimaryState::Undecided => true,
+                // Before Redis 4.0, a parked replica forgets its offset.
+                PrimaryState::Silent if may_restart => state.history.is_some(),
+                // Nothing shows that another server has its data.
+                PrimaryState::Silent | PrimaryState::Unasked | PrimaryState::Demoted(_) => {
+                    let mut servers = self.scene.group.servers.iter();
+                    mandate.repairs_roles && !servers.any(|one| state.follows(&one.addr))
+                }
+            };
+            let is_released = self.lineage().server(addr).standing == Standing::Released;
+            if is_at_risk && self.is_exposed(addr) && !is_released {
+                steps.push(RoleStep::Park(addr.clone()));
+            }
+            if !self.is_promoting() {
+                steps.extend(self.replica_steps(server, state, verdict));
+                // Clients use the primary meanwhile, which has other data.
+                if *primary == PrimaryState::Lost
+                    && successor.is_none()
+                    && server.replica_group
+                    && is_synced(server)
+                {
+                    steps.push(RoleStep::Mark(addr.clone(), SyncState::Syncing));
+                }
+            }
+        }
+        if self.is_promoting() {
+            return steps;
+        }
+        // It follows another server, and may have writes of that one.
+        if *primary == PrimaryState::Lost && self.is_exposed(self.addr) {
+            steps.push(RoleStep::Park(self.addr.to_owned()));
+        }
+        match (successor, primary) {
+            (Some(candidate), _) => steps.push(RoleStep::TakeOver(candidate.addr.clone())),
+            (None, PrimaryState::Demoted(other))
+                if mandate.repairs_roles
+                    && (other.is_some() || !self.lineage().run_id.is_empty()) =>
+            {
+                steps.push(other.clone().map_or(RoleStep::Lead, RoleStep::Adopt));
+            }
+            _ => {}
+        }
+        steps
+    }
+
+    /// Whether a server would replace its data with whatever the server that it follows has next.
+    fn is_exposed(&self, addr: &str) -> bool {
+        let Some(state) = self.state(addr) else { return false };
+        let waits = state.link.as_ref().is_some_and(|link| !link.is_up && link.primary != PARKED);
+        // INVARIANT I-8: the latest writes may have deleted all keys.
+        let is_member =
+            self.scene.members.as_ref().is_some_and(|members| members.contains_key(addr));
+        waits && (state.keys > 0 || is_member) && !state.is_loading
+    }
+
+    /// The steps for a server that answers. INVARIANT F-12: only a serving primary leads to these verdicts.
+    fn replica_steps(
+        &self,
+        server: &GroupServer,
+        state: &ServerState,
+        verdict: &ReplicaState,
+    ) -> Vec<RoleStep> {
+        let (addr, now) = (&server.addr, server.action.state);
+        if matches!(
+            verdict,
+            ReplicaState::Following | ReplicaState::Incomplete | ReplicaState::Refusing
+        ) && self.needs_refill(addr, state)
+        {
+            return vec![RoleStep::Refill(addr.clone())];
+        }
+        let has_data = self.extent(addr).is_some_and(|extent| !extent.has_diverged);
+        let is_requested = matches!(now, SyncState::Pending | SyncState::SyncedFailed);
+        let follows = matches!(verdict, ReplicaState::Astray(_) | ReplicaState::Disconnected)
+            && (self.scene.mandate.repairs_roles || is_requested || state.follows(PARKED));
+        let mark = match verdict {
+            ReplicaState::Following | ReplicaState::Behind if !is_synced(server) => {
+                SyncState::Synced
+            }
+            // Nobody has requested its synchronization, and proxies do not read from a primary.
+            _ if now == SyncState::Nothing && state.link.is_none() && !follows => now,
+            ReplicaState::Incomplete
+            | ReplicaState::Refusing
+            | ReplicaState::OnlyCopy
+            | ReplicaState::TooOld
+            | ReplicaState::Twin(_) => SyncState::SyncedFailed,
+            ReplicaState::Loading if is_requested && state.follows(self.addr) => SyncState::Syncing,
+            ReplicaState::Loading | ReplicaState::Disconnected | ReplicaState::Astray(_)
+                if is_synced(server) && !has_data =>
+            {
+                SyncState::Syncing
+            }
+            // Reads must not return the keys of another group.
+            ReplicaState::Waiting
+                if is_synced(server)
+                    && state.is_linked()
+                    && !state.follows(self.addr)
+                    && !has_data =>
+            {
+                SyncState::Syncing
+            }
+            _ => now,
+        };
+        let mark = (mark != now).then(|| RoleStep::Mark(addr.clone(), mark));
+        mark.into_iter().chain(follows.then(|| RoleStep::Follow(addr.clone()))).collect()
+    }
+
+    /// Whether a connected replica has restarted with doubtful data, and can load a snapshot instead.
+    fn needs_refill(&self, addr: &str, state: &ServerState) -> bool {
+        self.scene.mandate.repairs_roles
+            && self.lineage().refusals.get(addr).is_some_and(RefusalRecord::needs_full_sync)
+            && self.state(self.addr).is_some_and(|primary| state.format.reads(primary.format))
+    }
+}

@@ -1,0 +1,92 @@
+//! Brings the lineage of a group up to date with the last answers of its servers.
+//!
+//! INVARIANT W-1: only this module and its files change the lineage. All other parts of a comparison can only read it.
+
+mod catch_up;
+mod primary;
+mod replicas;
+
+use coordinator::codis3::{GroupServer, PromotingState};
+
+use super::lineage::Lineage;
+use super::recent::Recent;
+use super::{PrimaryState, ReplicaState, Scene, Sight};
+use crate::product::server_state::ServerState;
+
+/// A group with its lineage, while it is compared.
+pub(super) struct Comparing<'a> {
+    pub(super) scene: &'a Scene<'a>,
+    /// The address of the primary.
+    pub(super) addr: &'a str,
+    pub(super) others: &'a [GroupServer],
+    lineage: Lineage,
+}
+
+/// A group whose lineage is up to date, with the states of its servers.
+pub(super) struct Observed<'a> {
+    pub(super) group: Comparing<'a>,
+    pub(super) primary: PrimaryState,
+    /// By address, in the order of the group.
+    pub(super) replicas: Vec<(String, ReplicaState)>,
+}
+
+/// Observes a group with this stored lineage. `None`: it has no server.
+pub(super) fn observe<'a>(scene: &'a Scene<'a>, stored: &Lineage) -> Option<Observed<'a>> {
+    let (first, others) = scene.group.servers.split_first()?;
+    let mut group = Comparing { scene, addr: &first.addr, others, lineage: stored.clone() };
+
+    // ORDER: each step reads what the earlier ones have noted.
+    group.follow_product();
+    group.count_refusals();
+    let primary = match (scene.sight)(group.addr) {
+        Sight::Unasked => PrimaryState::Unasked,
+        Sight::Silent(_) => PrimaryState::Silent,
+        Sight::Answer(state) => {
+            let finding = group.judge_primary(state);
+            group.note_primary(state, finding)
+        }
+    };
+    group.follow_full_syncs(&primary);
+    let mut replicas = Vec::new();
+    for server in others {
+        replicas.push((server.addr.clone(), group.observe_replica(&server.addr, &primary)));
+    }
+
+    Some(Observed { group, primary, replicas })
+}
+
+impl<'a> Comparing<'a> {
+    pub(super) fn lineage(&self) -> &Lineage {
+        &self.lineage
+    }
+
+    pub(super) fn into_lineage(self) -> Lineage {
+        self.lineage
+    }
+
+    pub(super) fn state(&self, addr: &str) -> Option<&'a ServerState> {
+        match (self.scene.sight)(addr) {
+            Sight::Answer(state) => Some(state),
+            Sight::Unasked | Sight::Silent(_) => None,
+        }
+    }
+
+    /// The other servers that answer.
+    pub(super) fn answering(&self) -> impl Iterator<Item = (&'a str, &'a ServerState)> {
+        self.others.iter().filter_map(|one| Some((one.addr.as_str(), self.state(&one.addr)?)))
+    }
+
+    /// The last answers of the accepted primary.
+    pub(super) fn recent(&self) -> Option<&'a Recent> {
+        self.scene.recents.of(&self.lineage.primary, &self.lineage.run_id)
+    }
+
+    pub(super) fn is_promoting(&self) -> bool {
+        self.scene.group.promoting.state != PromotingState::Nothing
+    }
+
+    /// The answer of the primary, if it serves.
+    fn serving_primary(&self, verdict: &PrimaryState) -> Option<&'a ServerState> {
+        if *verdict == PrimaryState::Serving { self.state(self.addr) } else { None }
+    }
+}
