@@ -10,7 +10,7 @@
 //! F-4 a failover begins only while the session of this leader is connected, and its first step is a write that checks
 //!     the epoch. So a leader without contact changes nothing.
 //! F-5 a group has one promotion at a time. At most one dead primary is replaced per `failover_pause`, or
-//!     [`LOSSLESS_FAILOVERS_MAX`] with durable writes.
+//!     three with durable writes.
 
 mod dismissals;
 mod drill;
@@ -35,6 +35,7 @@ use crate::control::{Control, histories};
 use crate::events::now;
 use crate::operations::promotions::{self, Promoted};
 use crate::operations::sentinels;
+use crate::product::failover::obstacle::Circumstances;
 use crate::product::{
     Cause, Comparison, Mandate, PrimaryState, Product, ReplicaState, Silence, check_migrations,
 };
@@ -44,12 +45,6 @@ const DASHBOARDS_PERIOD: Duration = Duration::from_secs(3);
 
 /// The delay after a failed attempt.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-
-/// With durable writes, a group flaps if it has had so many failovers within `failover_pause`.
-const LOSSLESS_FAILOVERS_MAX: usize = 3;
-
-/// One dashboard cannot know whether a primary still answers the proxies of Codis.
-const NO_SECOND_OBSERVER: &str = "no other dashboard, and no proxy of Keyway, can confirm it";
 
 /// The last attempt to replace the primary of a group.
 struct Takeover {
@@ -134,7 +129,7 @@ impl Failover {
         let is_replaceable = |(id, one): &(u16, Comparison)| {
             (one.candidate.is_ok() || is_unasked(one))
                 && one.obstacle.is_none()
-                && self.obstacle(*id, || obstacle_if_dead(&self.control, *id, None)).is_none()
+                && self.circumstances(*id, None).obstacle_if_dead().is_none()
         };
         self.compare(None)
             .into_iter()
@@ -174,7 +169,8 @@ impl Failover {
                 self.attempts.borrow().get(&group)?.error.as_ref()?
             ))
         };
-        compared.candidate.clone().err().or_else(|| compared.obstacle.clone()).or_else(failed)
+        let obstacle = || compared.obstacle.as_ref().map(ToString::to_string);
+        compared.candidate.clone().err().or_else(obstacle).or_else(failed)
     }
 
     /// Adds a dead primary to the event log, once.
@@ -288,51 +284,42 @@ impl Failover {
         if has_obstacles || dead_for.is_some() || is_refusing {
             let observers = self.detector.silence(addr).as_ref().map(Silence::observers);
             let observers = end.map(|end| end.observers).or(observers);
-            mandate.obstacle_if_lost = self.obstacle(group.id, || None);
-            mandate.obstacle_if_dead =
-                self.obstacle(group.id, || obstacle_if_dead(control, group.id, observers));
+            let circumstances = self.circumstances(group.id, observers);
+            mandate.obstacle_if_lost = circumstances.obstacle_if_lost();
+            mandate.obstacle_if_dead = circumstances.obstacle_if_dead();
         }
         mandate
     }
 
-    /// Why a failover must not begin now.
-    fn obstacle(&self, group: u16, further: impl FnOnce() -> Option<String>) -> Option<String> {
+    /// What may prevent the failover of a group. `observers` is the number of those that watch its primary, if it is known.
+    fn circumstances(&self, group: u16, observers: Option<usize>) -> Circumstances {
         let control = &self.control;
-        let mode = control.settings.failover.mode;
-        if let Some(reason) = sentinels::responsible(control) {
-            return Some(reason);
-        }
-        if mode != FailoverMode::On {
-            return Some(format!("the setting failover is \"{mode}\""));
-        }
-        if let Some(reason) = further() {
-            return Some(reason);
-        }
-        if !control.store.is_connected() {
-            return Some("this dashboard has no contact with the coordinator".to_owned());
-        }
-        if !control.may_act() {
-            return Some("this dashboard changes nothing at the moment".to_owned());
-        }
-        if let Err(refusal) = control.read(|product| check_migrations(product, group, Cause::Dead))
-        {
-            return Some(refusal.to_string());
-        }
         let proxies = control.all_proxies();
-        let lost = self.observer.read(|last| {
-            let answers = |proxy: &Proxy| {
-                last.proxies.get(&proxy.token).is_some_and(|observed| observed.answer.is_ok())
-            };
-            proxies
-                .into_iter()
-                .find(|proxy| !answers(proxy) && !control.leases.is_bound(&proxy.token))
-        });
-        lost.map(|proxy| {
-            format!(
-                "the proxy {} does not answer and has no lease, so it may still use the old \
-                 primary: remove it if its process has ended",
-                proxy.admin_addr
-            )
+        let own_proxy = &control.settings.model.own_proxy;
+        let has_other_proxy = proxies.iter().any(|proxy| proxy.admin_addr != *own_proxy);
+        let without_lease = proxies
+            .into_iter()
+            .find(|proxy| !self.answers(proxy) && !control.leases.is_bound(&proxy.token));
+        let records = control.losses.records().into_iter();
+        let failovers = records.filter(|record| record.group == group && !record.is_manual);
+        Circumstances {
+            has_sentinels: sentinels::responsible(control).is_some(),
+            mode: control.settings.failover.mode,
+            lacks_second_observer: has_other_proxy && observers.is_some_and(|count| count < 2),
+            is_durable: control.is_durable(),
+            failovers: failovers.map(|record| record.time).collect(),
+            pause: control.settings.failover.pause,
+            now: now(),
+            has_coordinator: control.store.is_connected(),
+            may_act: control.may_act(),
+            migration: control.read(|product| check_migrations(product, group, Cause::Dead)).err(),
+            proxy_without_lease: without_lease.map(|proxy| proxy.admin_addr),
+        }
+    }
+
+    fn answers(&self, proxy: &Proxy) -> bool {
+        self.observer.read(|last| {
+            last.proxies.get(&proxy.token).is_some_and(|observed| observed.answer.is_ok())
         })
     }
 }
@@ -350,24 +337,6 @@ fn loading_for(control: &Control, group: u16, addr: &str) -> Option<Duration> {
 /// Whether a replica has not been asked yet.
 fn is_unasked(compared: &Comparison) -> bool {
     compared.replicas.iter().any(|(_, verdict)| *verdict == ReplicaState::Unasked)
-}
-
-/// What only prevents the failover of a primary that does not answer. Its silence may be an error.
-fn obstacle_if_dead(control: &Control, group: u16, observers: Option<usize>) -> Option<String> {
-    if observers.is_some_and(|count| count < 2)
-        && control.read(|product| {
-            product.proxies().iter().any(|it| it.admin_addr != control.settings.model.own_proxy)
-        })
-    {
-        return Some(NO_SECOND_OBSERVER.to_owned());
-    }
-    // INVARIANT F-5.
-    let permitted = if control.is_durable() { LOSSLESS_FAILOVERS_MAX } else { 1 };
-    let records = control.losses.records().into_iter();
-    let last =
-        records.filter(|one| one.group == group && !one.is_manual).nth_back(permitted - 1)?;
-    let seconds = (last.time + control.settings.failover.pause.as_secs()).saturating_sub(now());
-    (seconds > 0).then(|| format!("the last failover of the group is too recent: {seconds} s left"))
 }
 
 /// The primaries of groups that have or receive slots, without those that are being replaced (INVARIANT F-5).

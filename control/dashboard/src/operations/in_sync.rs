@@ -12,7 +12,7 @@
 //!
 //! Bounds: one change per round and group; a round follows [`PERIOD`] or a change of the product. [`watch`] waits for no update of a proxy, so a silent proxy delays only joins.
 
-mod membership;
+mod views;
 mod witnesses;
 
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ use futures_util::future::join_all;
 use routing::durability::DurabilityMode;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::membership::{GroupView, Marks};
+use self::views::Sources;
 use self::witnesses::Witnesses;
 use crate::clients::observer::Observer;
 use crate::clients::observers::silent_to_most;
@@ -35,6 +35,7 @@ use crate::operations::failover::Failover;
 use crate::operations::failover::ends::Ends;
 use crate::problem::Problem;
 use crate::product::durability::InSyncSet;
+use crate::product::failover::in_sync::Marks;
 use crate::product::{Comparison, Mandate, PrimaryState, ProductChange, is_promoting};
 
 const PERIOD: Duration = Duration::from_millis(200);
@@ -110,19 +111,20 @@ fn due_changes(
     groups: &mut BTreeMap<u16, GroupWatch>,
 ) -> Vec<SetChange> {
     let mut earlier = std::mem::take(groups);
+    let sources = Sources { control, witnesses, ends };
     let change = |(id, compared): (u16, Comparison)| {
         let group = control
             .read(|product| product.group(id).filter(|_| !is_promoting(product, id)).cloned())?;
-        let view = GroupView::of(control, witnesses, ends, &compared)?;
+        let primary = sources.primary(&compared)?;
         let watch = groups.entry(id).or_insert(earlier.remove(&id).unwrap_or_default());
         let old = control.read(|product| product.durability().set_of(id));
-        let new = view.next_set(&group, &old, &mut watch.marks);
+        let new = sources.next_set(&group, &compared, &primary, &old, &mut watch.marks);
         watch.due.take_if(|(due, _)| *due != new);
         if new == old {
             return None;
         }
         let (_, since) = watch.due.get_or_insert_with(|| (new.clone(), Instant::now()));
-        let is_due = compared.primary == PrimaryState::Serving || view.primary.seen > *since;
+        let is_due = compared.primary == PrimaryState::Serving || primary.seen > *since;
         is_due.then_some(SetChange { compared, old, new })
     };
     histories::compare_groups(control, |_| Some(Mandate::default()))

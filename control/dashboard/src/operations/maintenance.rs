@@ -149,8 +149,8 @@ pub(crate) async fn expect_restore(
             .await
             .map(|()| OrderResult::Done);
     }
-    if let Some(reason) = crate::operations::sentinels::responsible(control) {
-        return Err(Refusal::new(reason).into());
+    if let Some(obstacle) = crate::operations::sentinels::responsible(control) {
+        return Err(Refusal::new(obstacle.to_string()).into());
     }
     control.read(|product| {
         product.idle_group(group).and_then(|_| check_migrations(product, group, Cause::Planned))

@@ -14,8 +14,6 @@
 //! waited for: writes that the replica has not received are lost, and `losses.rs` reports them. Afterwards, `roles.rs`
 //! lets the other servers follow.
 
-mod heirs;
-
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -23,7 +21,6 @@ use coordinator::codis3::PromotingState;
 use slog::{info, warn};
 use tokio::time::{Instant, sleep, timeout};
 
-use self::heirs::heir;
 use crate::clients::servers::NewRole;
 use crate::control::guard::Consent;
 use crate::control::{Control, histories, losses, strict};
@@ -31,9 +28,10 @@ use crate::error::{DashboardError, Result};
 use crate::operations::migrations::arrivals::{end_arrivals, end_departures};
 use crate::operations::migrations::source_users;
 use crate::operations::sentinels;
+use crate::product::failover::Succession;
 use crate::product::{
-    Cause, PARKED, PrimaryState, Product, ProductChange, Refusal, ServerState, abort_promotion,
-    begin_promotion, continue_promotion, undo_promotion,
+    Cause, Heir, PARKED, PrimaryState, Product, ProductChange, Refusal, ServerState,
+    abort_promotion, begin_promotion, continue_promotion, undo_promotion,
 };
 
 /// How often open promotions are searched without a change.
@@ -270,7 +268,7 @@ async fn begin(control: &Control, group: u16, replica: &str, cause: Cause) -> Re
         }
     }
     let state = control.servers.state(replica).await.map_err(DashboardError::Server)?;
-    let heir = heir(control, group, (replica, &state), cause)?;
+    let heir = heir(control, group, replica, &state, cause)?;
     histories::update(control, group, |lineage| lineage.heir = Some(heir)).await?;
     losses::begin(control, group, (replica, &state), cause).await?;
     sentinels::release(control, group).await?;
@@ -283,6 +281,23 @@ async fn begin(control: &Control, group: u16, replica: &str, cause: Cause) -> Re
     })?;
     control.lock(&slots, &new, &before, cause.cut_off_after()).await?;
     catch_up(control, group, replica, is_alive).await
+}
+
+/// What the promotion of a replica with this answer means for the data of the other servers.
+fn heir(
+    control: &Control,
+    group: u16,
+    addr: &str,
+    state: &ServerState,
+    cause: Cause,
+) -> Result<Heir, Refusal> {
+    let Some(compared) = &control.comparison(group) else {
+        return Err(Refusal::new(format!("group {group} has no server")));
+    };
+    let is_member =
+        control.read(|product| product.durability().has_member(group, addr, &state.run_id));
+    let recents = &control.servers.recents();
+    Succession { compared, recents, addr, state, cause, is_member }.heir()
 }
 
 /// Whether a dead primary has returned with its data. Then nothing needs to be lost.

@@ -35,6 +35,7 @@ use crate::control::notes::Configured;
 use crate::error::{DashboardError, Result};
 use crate::events::now;
 use crate::operations::new_servers::known_as;
+use crate::product::failover::obstacle::Obstacle;
 use crate::product::{Product, ProductChange, Refusal, switch_primary};
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -359,17 +360,13 @@ pub(crate) async fn release(control: &Control, group: u16) -> Result<()> {
 }
 
 /// Why the dashboard does not replace primaries; `None` if it does.
-pub(crate) fn responsible(control: &Control) -> Option<String> {
+pub(crate) fn responsible(control: &Control) -> Option<Obstacle> {
     #[cfg(feature = "sim")]
     if crate::sim::has_defect(crate::sim::Defect::IgnoredSentinels) {
         return None;
     }
     let has_sentinels = control.read(|product| !product.sentinels().servers.is_empty());
-    has_sentinels.then(|| {
-        "the Redis Sentinels of the product replace its primaries: remove them from the product \
-         if the dashboard shall do it"
-            .to_owned()
-    })
+    has_sentinels.then_some(Obstacle::Sentinels)
 }
 
 #[cfg(test)]

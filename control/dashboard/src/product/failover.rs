@@ -17,12 +17,18 @@
 //! | `judge.rs`                  | what is the state of each server?                       |
 //! | `order.rs`                  | does one server have the writes of another one?         |
 //! | `decide.rs`                 | what happens next?                                      |
+//! | `obstacle.rs`               | what prevents a failover?                               |
+//! | `heir.rs`                   | whose data does a promoted replica replace?             |
+//! | `in_sync.rs`                | who leaves the in-sync set, and who joins it?           |
 
 mod comparison;
 mod decide;
+mod heir;
+pub(crate) mod in_sync;
 mod judge;
 mod lineage;
 mod observe;
+pub(crate) mod obstacle;
 mod order;
 mod recent;
 mod scene;
@@ -32,6 +38,7 @@ use coordinator::codis3::{GroupServer, SyncState};
 
 pub(crate) use self::comparison::{Comparison, PrimaryState, ReplicaState, RoleStep};
 pub use self::decide::choice::Candidate;
+pub(crate) use self::heir::Succession;
 pub use self::lineage::RestartLoss;
 pub(crate) use self::lineage::{Heir, Lineage, Standing, is_clearly_more};
 pub(crate) use self::recent::{Loss, Recents};

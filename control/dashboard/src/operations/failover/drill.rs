@@ -5,7 +5,7 @@ use std::time::Duration;
 use admin_api::problems::ProblemKind;
 use tokio::time::timeout;
 
-use super::{Failover, obstacle_if_dead};
+use super::Failover;
 use crate::control::{Control, codis_proxies, histories};
 use crate::error::Result;
 use crate::order::OrderResult;
@@ -32,7 +32,6 @@ impl Failover {
     /// Describes the failover of a group, with its problems.
     pub(crate) async fn drill(
         &self,
-
         group: u16,
         problems: impl FnOnce() -> Vec<Problem>,
     ) -> Result<OrderResult> {
@@ -69,8 +68,7 @@ impl Failover {
                     "- {} would be the new primary; writes that would be lost: {loss}",
                     candidate.addr
                 ));
-                let obstacle =
-                    self.obstacle(group, || obstacle_if_dead(control, group, Some(answers.known)));
+                let obstacle = self.circumstances(group, Some(answers.known)).obstacle_if_dead();
                 let has_store = problems.iter().all(|one| one.kind != ProblemKind::Store);
                 lines.push(match compared.obstacle.clone().or(obstacle) {
                     None if !has_store => "- but only when the store takes its writes".to_owned(),

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! A refusal proves nothing, because a firewall sends it, too. It only shortens a timer: `product/failover/decide/ended.rs` and
-//! `in_sync/membership.rs` decide from the later answers of the other servers.
+//! `product/failover/in_sync.rs` decide from the later answers of the other servers.
 //!
 //! Bounds: one task and one connection per server; one question per observer at a time.
 

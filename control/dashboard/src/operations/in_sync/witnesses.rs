@@ -4,49 +4,14 @@
 
 use std::time::Duration;
 
-use routing::durability::{Sighting, Sightings};
+use routing::durability::Sightings;
 use tokio::time::Instant;
 
 use crate::clients::observer::Observations;
-use crate::product::ServerState;
+use crate::product::failover::in_sync::{Progress, Reach};
 
 /// Older statistics say nothing about the network.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(4);
-
-/// The place of a process in a replication stream, as the leader or a proxy has seen it.
-pub(super) struct Progress {
-    pub(super) run_id: String,
-    pub(super) history: Option<String>,
-    pub(super) offset: u64,
-    pub(super) is_primary: bool,
-    pub(super) is_following: bool,
-    /// The answer is not older.
-    pub(super) seen: Instant,
-}
-
-impl Progress {
-    pub(super) fn of_state(state: &ServerState, seen: Instant) -> Self {
-        Self {
-            run_id: state.run_id.clone(),
-            history: state.history.clone(),
-            offset: state.offset,
-            is_primary: state.link.is_none(),
-            is_following: state.is_linked(),
-            seen,
-        }
-    }
-
-    fn of_sighting(sighting: &Sighting, reported: Instant) -> Option<Self> {
-        Some(Self {
-            run_id: sighting.run_id.clone(),
-            history: Some(sighting.history.clone()),
-            offset: sighting.offset,
-            is_primary: sighting.is_primary,
-            is_following: sighting.is_following,
-            seen: reported.checked_sub(Duration::from_millis(sighting.age_ms))?,
-        })
-    }
-}
 
 /// The recent report of each proxy, and when the leader has asked for it.
 pub(super) struct Witnesses<'o>(Vec<(&'o Sightings, Instant)>);
@@ -90,13 +55,4 @@ impl<'o> Witnesses<'o> {
             _ => Reach::AtLeastHalf,
         }
     }
-}
-
-/// How many of the proxies that reach a primary also reach its replica.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reach {
-    Unknown,
-    Nobody,
-    Few,
-    AtLeastHalf,
 }

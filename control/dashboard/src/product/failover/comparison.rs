@@ -6,6 +6,7 @@ use coordinator::codis3::SyncState;
 
 use super::decide::choice::Candidate;
 use super::lineage::{Extent, Lineage};
+use super::obstacle::Obstacle;
 use super::order::latest::Latest;
 
 /// The state of a primary.
@@ -102,7 +103,7 @@ pub(crate) struct Comparison {
     /// After such a restart, the members of which it is unknown whether their writes end before those of the primary.
     pub(crate) unordered: BTreeSet<String>,
     /// Why the candidate does not take over by itself.
-    pub(crate) obstacle: Option<String>,
+    pub(crate) obstacle: Option<Obstacle>,
     /// The process of the primary has ended, and the candidate takes over without the timer.
     pub(crate) has_ended: bool,
     /// The primary, if it is about to overwrite a server that is not parked yet. It must disconnect its replicas.

@@ -15,6 +15,7 @@ mod steps;
 use std::collections::BTreeSet;
 
 use super::observe::{Comparing, Observed};
+use super::obstacle::Obstacle;
 use super::{Comparison, PrimaryState, ReplicaState};
 
 /// After this time, a primary that has returned without its data may have writes of clients. An operator decides then.
@@ -59,10 +60,10 @@ impl Comparing<'_> {
     }
 
     /// Why no replica takes over by itself.
-    fn obstacle(&self, primary: &PrimaryState) -> Option<String> {
+    fn obstacle(&self, primary: &PrimaryState) -> Option<Obstacle> {
         let mandate = self.scene.mandate;
         if self.lineage().restores_until.is_some() {
-            return Some("an operator restores it from a file".to_owned());
+            return Some(Obstacle::Restore);
         }
         if *primary != PrimaryState::Lost {
             return mandate.obstacle_if_dead.clone();
@@ -73,7 +74,7 @@ impl Comparing<'_> {
         let has_keys = self.state(self.addr).is_some_and(|state| state.keys > 0);
         mandate.obstacle_if_lost.clone().or_else(|| {
             let is_open = self.lineage().run_id.is_empty() || (is_old && has_keys);
-            is_open.then(|| "clients may have written to it since".to_owned())
+            is_open.then_some(Obstacle::NewWrites)
         })
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use coordinator::codis3::Group;
 
+use super::obstacle::Obstacle;
 use super::recent::Recents;
 use crate::product::server_state::ServerState;
 
@@ -28,9 +29,9 @@ pub(crate) struct Mandate {
     /// The primary refuses the connections of most observers, and the replicas have been asked since.
     pub(crate) is_refusing: bool,
     /// Why no replica replaces a dead primary.
-    pub(crate) obstacle_if_dead: Option<String>,
+    pub(crate) obstacle_if_dead: Option<Obstacle>,
     /// Why none replaces a primary that has returned without its data.
-    pub(crate) obstacle_if_lost: Option<String>,
+    pub(crate) obstacle_if_lost: Option<Obstacle>,
 }
 
 /// Everything that a comparison depends on.

@@ -1,6 +1,8 @@
 //! Tests for the comparison: a group whose servers are described by their INFO.
 
 mod ended;
+mod heir;
+mod in_sync;
 mod latest;
 mod refusals;
 mod restarts;
@@ -12,6 +14,7 @@ use std::time::Duration;
 use coordinator::codis3::Group;
 use tokio::time::Instant;
 
+use super::obstacle::Obstacle;
 use super::*;
 use crate::product::server_state::ServerState;
 
@@ -122,8 +125,8 @@ impl World {
     }
 
     fn advise(&mut self) -> &mut Self {
-        self.mandate.obstacle_if_dead = Some("advise".to_owned());
-        self.mandate.obstacle_if_lost = Some("advise".to_owned());
+        self.mandate.obstacle_if_dead = Some(Obstacle::Mode(config::FailoverMode::Advise));
+        self.mandate.obstacle_if_lost = Some(Obstacle::Mode(config::FailoverMode::Advise));
         self
     }
 
