@@ -34,9 +34,8 @@ pub(crate) struct Events {
 }
 
 impl Events {
-    /// The events of earlier leaders. Damaged ones are dropped.
-    pub(crate) fn load(stored: &[u8]) -> Self {
-        let mut last: VecDeque<EventReport> = serde_json::from_slice(stored).unwrap_or_default();
+    /// Continues with the events of earlier leaders.
+    pub(crate) fn load(mut last: VecDeque<EventReport>) -> Self {
         // 0.3.0 quoted an invalid source, with its password.
         for event in last.iter_mut().filter(|event| event.action.contains(INVALID_SOURCE)) {
             event.error = Some(SOURCE_FORMS.to_owned());
@@ -99,6 +98,7 @@ mod tests {
     fn a_stored_event_loses_the_password_of_its_source() {
         let stored = br#"[{"time": 1, "user": "a", "action": "import an invalid address",
             "error": "`h:1,password=s3cret` is not an address"}]"#;
-        assert_eq!(Events::load(stored).all()[0].error.as_deref(), Some(SOURCE_FORMS));
+        let events = Events::load(serde_json::from_slice(stored).unwrap());
+        assert_eq!(events.all()[0].error.as_deref(), Some(SOURCE_FORMS));
     }
 }

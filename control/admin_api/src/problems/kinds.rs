@@ -291,6 +291,12 @@ kinds! {
             "The store of the product refuses writes, or is slow.",
             "Nothing yet. Failovers and other changes fail or take longer.",
             "Check its disk. For etcd, also check its quota and its alarms.";
+        DamagedState = "damaged_state",
+            "A node of the store does not decode, for example the history of a group.",
+            "Nothing yet. The dashboard learns its content again, but may need your decision \
+             after the next failure.",
+            "Check the store. Then delete the node if it is still damaged, and restart the \
+             leading dashboard.";
         SilentMember = "silent_member",
             "As a warning: a member of the coordinator does not answer. As a problem: an in-sync replica that may have the only copy of some writes does not.",
             "Nothing for the warning. For the problem, requests for the slots of that group fail.",

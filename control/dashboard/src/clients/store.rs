@@ -23,6 +23,7 @@ use coordinator::{
 
 use crate::product::{KEY_SPACE, Product, ProductChange};
 
+mod documents;
 mod format;
 pub(crate) mod place;
 mod plan;
@@ -124,6 +125,8 @@ pub(crate) struct Store {
     /// The versions of all known nodes.
     versions: RefCell<BTreeMap<NodePath, Version>>,
     generations: RefCell<Generations>,
+    /// The documents that did not decode, with the causes.
+    damaged: RefCell<BTreeMap<NodePath, String>>,
     /// Those that the placement rules, the durability and an import need.
     formats: Cell<[u64; 3]>,
     /// A lock keeps all other dashboards away.
@@ -145,6 +148,7 @@ impl Store {
             changes_max,
             versions,
             generations,
+            damaged: RefCell::default(),
             formats: Cell::new([1; 3]),
             is_exclusive: false,
         }
@@ -234,9 +238,8 @@ impl Store {
         ];
         self.formats.set(self.formats_after(&changes));
         product.apply(&changes);
-        // Damaged ones count as none: then the proxies are newer, and the product is recovered from them.
-        let generations = self.load_document(Document::Generations).await?;
-        self.generations.replace(serde_json::from_slice(&generations).unwrap_or_default());
+        // Without them, the proxies are newer, and the product is recovered from these.
+        self.generations.replace(self.load_optional(Document::Generations).await?);
         Ok(product)
     }
 
@@ -331,15 +334,6 @@ impl Store {
     /// Reads a document that only Keyway uses; empty if there is none.
     pub(crate) async fn load_document(&self, name: Document) -> Result<Vec<u8>, CoordinatorError> {
         Ok(self.read(&self.document(name)?).await?.unwrap_or_default())
-    }
-
-    /// Reads several documents at the same time. Returns those that exist.
-    pub(crate) async fn load_documents(
-        &self,
-        names: &[Document],
-    ) -> Result<Vec<Vec<u8>>, CoordinatorError> {
-        let paths = names.iter().map(|name| self.document(*name)).collect::<Result<_, _>>()?;
-        Ok(self.read_all(paths).await?.into_iter().map(|(_, data)| data).collect())
     }
 
     /// Replaces a document.

@@ -139,9 +139,8 @@ impl Control {
     /// Finds out whether the store is outdated. A new leader calls it before it starts its tasks (INVARIANT G-2).
     pub(crate) async fn survey(&self, observer: &Observer) -> Result<(), CoordinatorError> {
         self.announce();
-        let stored = self.store.load_document(Document::NewerProxies).await?;
         let mut newer: BTreeMap<String, ProxyTable> =
-            serde_json::from_slice(&stored).unwrap_or_default();
+            self.store.load_optional(Document::NewerProxies).await?;
         let generations = self.store.generations();
         newer.retain(|_, table| !generations.includes(table.generation));
         self.standing.newer.replace(newer);

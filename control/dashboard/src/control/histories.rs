@@ -47,10 +47,8 @@ impl Histories {
 
 /// Reads the lineages of earlier leaders. A damaged one is learned again.
 pub(crate) async fn load(control: &Control) -> Result<(), CoordinatorError> {
-    let names: Vec<_> =
-        control.read(|product| product.groups().map(|one| Document::History(one.id)).collect());
-    let stored = control.store.load_documents(&names).await?;
-    let lineages = stored.iter().filter_map(|data| serde_json::from_slice::<Lineage>(data).ok());
+    let groups = control.read(|product| Vec::from_iter(product.groups().map(|group| group.id)));
+    let lineages = control.store.load_lineages(&groups).await?.into_iter();
     control.histories.lineages.replace(lineages.map(|one| (one.group, one)).collect());
     Ok(())
 }

@@ -81,9 +81,9 @@ pub(crate) struct Losses {
 }
 
 impl Losses {
-    /// Continues with the records of earlier leaders. Damaged ones are ignored.
-    pub(crate) fn restore(&self, stored: &[u8]) {
-        self.records.replace(serde_json::from_slice(stored).unwrap_or_default());
+    /// Continues with the records of earlier leaders.
+    pub(crate) fn restore(&self, stored: Vec<FailoverRecord>) {
+        self.records.replace(stored);
     }
 
     /// The last failovers, the oldest one first.

@@ -68,22 +68,21 @@ impl Leader {
             }
         }
         let product = store.load().await?;
-        let events = Events::load(&store.load_document(Document::Events).await?);
-        let migrations = store.load_document(Document::Migrations).await?;
-        let failovers = store.load_document(Document::Failovers).await?;
-        let maintained = store.load_document(Document::Maintenance).await?;
-        let leased = store.load_document(Document::Leases).await?;
-        let import = store.load_document(Document::Import).await?;
-        let backup = store.load_document(Document::Backup).await?;
-        let delays = store.load_document(Document::SyncDelays).await?;
+        let migrations = store.load_required(Document::Migrations, "the state of moves").await?;
+        let import = store.load_required(Document::Import, "the state of an import").await?;
+        let events = Events::load(store.load_optional(Document::Events).await?);
+        let failovers = store.load_optional(Document::Failovers).await?;
+        let maintained = store.load_optional(Document::Maintenance).await?;
+        let backup = store.load_optional(Document::Backup).await?;
+        let delays = store.load_optional(Document::SyncDelays).await?;
         // Only a document that was read can be replaced.
         store.load_document(Document::ConfirmedRules).await?;
         let store = Rc::new(store);
-        let leases = Leases::new(Rc::clone(&store), Rc::clone(&proxies), lease_source, &leased);
+        let leases = Leases::load(Rc::clone(&store), Rc::clone(&proxies), lease_source).await?;
         let control = Control::new(settings, proxies, store, leases, product, events, log.clone());
-        control.maintained.replace(serde_json::from_slice(&maintained).unwrap_or_default());
-        control.losses.restore(&failovers);
-        control.servers.owed_delays.replace(serde_json::from_slice(&delays).unwrap_or_default());
+        control.maintained.replace(maintained);
+        control.losses.restore(failovers);
+        control.servers.owed_delays.replace(delays);
         let control = Rc::new(control);
         histories::load(&control).await?;
         let shared = || Rc::clone(&control);
@@ -95,9 +94,9 @@ impl Leader {
         let leader = Rc::new(Self {
             control: shared(),
             operations: Operations {
-                migrations: Rc::new(Migrations::restore(shared(), &migrations)),
-                imports: Rc::new(Imports::restore(shared(), &import)),
-                backups: Rc::new(Backups::restore(shared(), &backup)),
+                migrations: Rc::new(Migrations::restore(shared(), migrations)),
+                imports: Rc::new(Imports::restore(shared(), import)),
+                backups: Rc::new(Backups::restore(shared(), backup)),
                 usage: Usage::new(shared(), Rc::clone(&observer)),
                 members,
                 rule_turn: Rc::default(),
@@ -182,6 +181,7 @@ impl Leader {
             .extend(self.observer.read(|last| members::problems(&self.operations.members, last)));
         problems.extend(in_sync::problems(control, all));
         problems.extend(self.health.problems(control));
+        problems.extend(problems::of_documents(control));
         problems.extend(self.operations.migrations.problems());
         problems.extend(self.operations.imports.problem());
         if control.settings.expects_backups && self.operations.backups.last_backup.get().is_none() {

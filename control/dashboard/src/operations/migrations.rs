@@ -91,7 +91,7 @@ pub(crate) struct Migrations {
 
 /// What every leader needs.
 #[derive(Default, Serialize, Deserialize)]
-struct Stored {
+pub(crate) struct Stored {
     is_paused: bool,
     keys_per_second: u64,
     bytes_per_second: u64,
@@ -118,9 +118,8 @@ impl Migrations {
         }
     }
 
-    /// Migrations with the settings of an earlier leader. Damaged ones are ignored.
-    pub(crate) fn restore(control: Rc<Control>, stored: &[u8]) -> Self {
-        let stored: Stored = serde_json::from_slice(stored).unwrap_or_default();
+    /// Migrations with the settings of an earlier leader.
+    pub(crate) fn restore(control: Rc<Control>, stored: Stored) -> Self {
         Self {
             control,
             is_paused: stored.is_paused.into(),

@@ -122,16 +122,14 @@ pub(crate) struct Leases {
 }
 
 impl Leases {
-    /// With the stored bindings of earlier leaders.
-    pub(crate) fn new(
+    /// With the stored bindings of earlier leaders. Without them, no lease is revoked.
+    pub(crate) async fn load(
         store: Rc<Store>,
         proxies: Rc<Proxies>,
         source: Option<LeaseSource>,
-        stored: &[u8],
-    ) -> Self {
-        // Damaged ones count as none: then no lease is revoked.
-        let bindings = RefCell::new(serde_json::from_slice(stored).unwrap_or_default());
-        Self {
+    ) -> Result<Self, CoordinatorError> {
+        let bindings = RefCell::new(store.load_optional(Document::Leases).await?);
+        Ok(Self {
             store,
             proxies,
             source,
@@ -143,7 +141,7 @@ impl Leases {
             revoked: RefCell::default(),
             targeted: RefCell::default(),
             missing: RefCell::default(),
-        }
+        })
     }
 
     /// Whether a proxy sends no requests without a lease.

@@ -67,8 +67,8 @@ impl Store {
     /// Completes the change of an earlier leader. A new leader calls it first.
     pub(crate) async fn complete_plan(&self) -> Result<Found, CoordinatorError> {
         self.check_format().await?;
-        let plan = self.load_document(Document::Plan).await?;
-        let plan: Vec<PlannedNode> = serde_json::from_slice(&plan).unwrap_or_default();
+        let plan: Vec<PlannedNode> =
+            self.load_required(Document::Plan, "an unfinished change").await?;
         if plan.is_empty() {
             return Ok(Found::Nothing);
         }

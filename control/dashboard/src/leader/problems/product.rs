@@ -152,6 +152,19 @@ pub(crate) fn of_slots(control: &Control, product: &Product) -> Option<Problem> 
     })
 }
 
+/// The documents without which this leader has begun.
+pub(crate) fn of_documents(control: &Control) -> Vec<Problem> {
+    let problem = |(path, cause)| {
+        let text = format!(
+            "the node `{path}` of the store is damaged ({cause}), so the dashboard has forgotten \
+             what it had recorded there. Check the store. Then delete the node if it is still \
+             damaged, and restart the leading dashboard"
+        );
+        Problem::new(ProblemKind::DamagedState, text)
+    };
+    control.store.damaged().into_iter().map(problem).collect()
+}
+
 /// Sentinels that do not answer.
 pub(crate) fn of_sentinels(last: &Observations) -> Vec<Problem> {
     let silent =

@@ -48,8 +48,8 @@ pub(crate) struct Backups {
 }
 
 impl Backups {
-    pub(crate) fn restore(control: Rc<Control>, stored: &[u8]) -> Self {
-        let last_backup = Cell::new(serde_json::from_slice(stored).ok());
+    pub(crate) fn restore(control: Rc<Control>, last_backup: Option<u64>) -> Self {
+        let last_backup = Cell::new(last_backup);
         Self { control, reservations: RefCell::default(), last_backup, forks: Forks::default() }
     }
 

@@ -52,7 +52,7 @@ const FORCE_TIME: Duration = Duration::from_secs(20);
 /// The stored document.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct ImportRecord {
+pub(crate) struct ImportRecord {
     #[serde(serialize_with = "with_passwords")]
     sources: Vec<(SourceUrl, SourceNotes)>,
     /// The operator has stopped the writers of sources without a feed.
@@ -165,8 +165,8 @@ impl ImportRecord {
 }
 
 impl Imports {
-    pub(crate) fn restore(control: Rc<Control>, stored: &[u8]) -> Self {
-        let record = RefCell::new(serde_json::from_slice(stored).unwrap_or_default());
+    pub(crate) fn restore(control: Rc<Control>, stored: ImportRecord) -> Self {
+        let record = RefCell::new(stored);
         let (owner, report, frozen_report, counting_since, lags_ms, wishes, turn) =
             Default::default();
         Self {

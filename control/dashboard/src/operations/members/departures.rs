@@ -57,8 +57,7 @@ impl DepartedProxies {
 /// Reads the departed proxies, and adds them again when they return.
 pub(super) async fn begin(members: Rc<Members>) -> Result<(), CoordinatorError> {
     let control = Rc::clone(&members.control);
-    let stored = control.store.load_document(Document::Departed).await?;
-    members.departed.proxies.replace(serde_json::from_slice(&stored).unwrap_or_default());
+    members.departed.proxies.replace(control.store.load_optional(Document::Departed).await?);
     control.spawn(async move {
         loop {
             sleep(PERIOD).await;

@@ -113,3 +113,23 @@ async fn a_change_and_its_documents_are_stored_together() {
     assert_eq!(ids(&next.load().await.unwrap()), [1, 2, 3, 4, 5]);
     assert_eq!(next.load_document(Document::Migrations).await.unwrap(), b"1");
 }
+
+#[tokio::test]
+async fn a_damaged_plan_is_not_taken_for_a_complete_one() {
+    let server = MemoryStore::new();
+    store(&server).await.save_document(Document::Plan, b"[{".to_vec()).await.unwrap();
+    let error = store(&server).await.complete_plan().await.unwrap_err().to_string();
+    assert!(error.contains("/plan` does not hold an unfinished change"), "{error}");
+}
+
+#[tokio::test]
+async fn a_damaged_lineage_is_listed_and_a_missing_one_is_not() {
+    let store = store(&MemoryStore::new()).await;
+    for (group, data) in [(1, &b"{\"group\": 1}"[..]), (2, b"{\"group\": \"two\"}")] {
+        store.save_document(Document::History(group), data.to_vec()).await.unwrap();
+    }
+    let lineages = store.load_lineages(&[1, 2, 3]).await.unwrap();
+    assert_eq!(Vec::from_iter(lineages.iter().map(|lineage| lineage.group)), [1]);
+    let damaged = store.damaged();
+    assert_eq!(Vec::from_iter(damaged.iter().map(|(path, _)| path.name())), ["history-0002"]);
+}
