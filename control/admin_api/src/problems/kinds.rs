@@ -305,6 +305,11 @@ kinds! {
             "A dashboard has stopped.",
             "Nothing yet. Failovers need a majority of the observers.",
             "Start it, or another one. If it is not needed any more, restart the others.";
+        EqualTokens = "equal_tokens",
+            "Two dashboards have the same token, as on machines from one template.",
+            "Nothing. Programs that know a dashboard by its token cannot tell them apart.",
+            "Give each machine its own hardware address, or let each dashboard listen on the \
+             address of its machine.";
         OutdatedDashboard = "outdated_dashboard",
             "Proxies have newer slots than the store, which was lost or restored.",
             "Nothing: the proxies keep serving. Nothing can be changed, and no dead primary is replaced.",

@@ -64,7 +64,8 @@ impl Observers {
         proxies.retain(|proxy| {
             dashboards.iter().chain([own]).all(|one| one.own_proxy != proxy.admin_addr)
         });
-        let others = dashboards.iter().filter(|one| one.token != own.token);
+        // Dashboards on machines with equal hardware addresses can have the same token.
+        let others = dashboards.iter().filter(|one| one.admin_addr != own.admin_addr);
         Self {
             own: own.admin_addr.clone(),
             dashboards: others.map(|one| one.admin_addr.clone()).collect(),
@@ -188,4 +189,20 @@ async fn ask_about(
         answers.known = answers.responding;
     }
     answers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dashboards_with_equal_tokens_are_separate_observers() {
+        let dashboards = ["a:1", "b:1", "c:1"].map(|addr| Dashboard {
+            token: "equal".to_owned(),
+            admin_addr: addr.to_owned(),
+            ..Dashboard::default()
+        });
+        let observers = Observers::of(&dashboards[0], &dashboards, Vec::new());
+        assert_eq!(observers.dashboards, ["b:1", "c:1"]);
+    }
 }

@@ -198,6 +198,7 @@ impl Leader {
             own.map(|text| Problem::new(ProblemKind::File, format!("the dashboard: {text}"))),
         );
         let dashboards = self.health.models(&control.settings.model);
+        problems.extend(problems::of_tokens(&dashboards));
         problems.extend(
             self.observer.read(|last| {
                 control.read(|product| open_ports::warnings(product, &dashboards, last))

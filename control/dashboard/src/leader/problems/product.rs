@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use admin_api::problems::ProblemKind;
 use admin_api::product::{EventReport, SilentPrimaryReport};
-use coordinator::codis3::Group;
+use coordinator::codis3::{Dashboard, Group};
 
 use super::groups::GroupFacts;
 use crate::clients::observer::Observations;
@@ -163,6 +163,23 @@ pub(crate) fn of_documents(control: &Control) -> Vec<Problem> {
         Problem::new(ProblemKind::DamagedState, text)
     };
     control.store.damaged().into_iter().map(problem).collect()
+}
+
+/// Two dashboards with the same token. It is derived from the hardware addresses of their machines.
+pub(crate) fn of_tokens(dashboards: &[Dashboard]) -> Option<Problem> {
+    let mut addr_by_token = BTreeMap::new();
+    for Dashboard { token, admin_addr, .. } in dashboards {
+        let first = *addr_by_token.entry(token).or_insert(admin_addr);
+        if first != admin_addr {
+            let text = format!(
+                "the dashboards {first} and {admin_addr} have the same token, so their machines \
+                 have equal hardware addresses: give each its own, or let each dashboard listen \
+                 on the address of its machine"
+            );
+            return Some(Problem::new(ProblemKind::EqualTokens, text).warning());
+        }
+    }
+    None
 }
 
 /// Sentinels that do not answer.
