@@ -89,6 +89,7 @@ pub use checks::{
 pub use compare::details::registers as hyperloglog_registers;
 pub use confirm::{AwaitedReplicas, Confirmation, Replicas, Replicated, Side};
 pub use copy::SlotCopy;
+pub use copy::choice::CLOCK_DIFFERENCE_MAX;
 pub use copy::leftovers::Leftovers;
 pub use copy::leftovers::owner::{RunIds, SwitchMark};
 pub use error::{NamedKeys, TransferError};

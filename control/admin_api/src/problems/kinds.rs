@@ -138,6 +138,10 @@ kinds! {
             "Servers differ in keyspace events, eviction, databases or the largest value.",
             "Keys behave differently, depending on their server, or after a failover.",
             "Apply the setting that the problem names.";
+        DifferentClock = "different_clock",
+            "The clock of a replica differs from that of its primary by more than a second.",
+            "Nothing yet. After a failover, keys expire too early or too late.",
+            "Synchronize the clocks of their machines, for example with chrony.";
         MissingModule = "missing_module",
             "A primary lacks a module that another one has.",
             "The commands of that module fail for some keys.",

@@ -31,10 +31,10 @@ use tokio::time::Instant;
 pub(crate) use self::role::NewRole;
 pub(crate) use self::writes::{WriteRefusal, high_memory_use};
 use crate::clients::proxies::Unanswered;
-use crate::events::now;
+use crate::events::{now, now_ms};
 pub use crate::product::ServerInfo;
 use crate::product::growth::Growth;
-use crate::product::profile::CERTIFICATE_FIELD;
+use crate::product::profile::{CERTIFICATE_FIELD, CLOCK_FIELD};
 use crate::product::{
     MODULES_FIELD, ROLE_REFUSAL_FIELD, Recents, SCHEME_FIELD, ServerState, Sight, followed,
 };
@@ -369,7 +369,11 @@ impl Servers {
         addr: &str,
         client: &mut RedisClient,
     ) -> Result<ServerInfo, ClientError> {
+        let asked_ms = now_ms();
         let mut info = fields(&client.info("all").await?);
+        if let Some(lead) = clock_lead(&info, asked_ms) {
+            info.insert(CLOCK_FIELD.to_owned(), lead);
+        }
         if addr.starts_with(routing::TLS_SCHEME) {
             info.insert(SCHEME_FIELD.to_owned(), routing::TLS_SCHEME.to_owned());
         }
@@ -460,6 +464,13 @@ impl Servers {
 async fn name(client: &mut RedisClient) -> bool {
     let answer = client.request(&[b"CLIENT", b"SETNAME", b"keyway-dashboard"]).await;
     answer.is_ok_and(|answer| !answer.as_error().is_some_and(|error| error.starts_with("BUSY ")))
+}
+
+/// The value of [`CLOCK_FIELD`]. The server has read its clock between the question and now.
+fn clock_lead(info: &ServerInfo, asked_ms: u64) -> Option<String> {
+    let server_ms = info.get("server_time_usec")?.parse::<u64>().ok()? / 1000;
+    let [least, most] = [now_ms(), asked_ms].map(|own| i128::from(server_ms) - i128::from(own));
+    Some(format!("[{least},{most}]"))
 }
 
 fn unanswered(addr: &str, error: &Unanswered) -> String {

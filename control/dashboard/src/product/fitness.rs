@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use admin_api::problems::ProblemKind;
 use net::tls::Validity;
-use transfer::megabytes;
+use transfer::{CLOCK_DIFFERENCE_MAX, megabytes};
 
 use super::profile::{Disk, Profile};
 use super::server_state::ServerState;
@@ -18,12 +18,13 @@ const SYNC_DELAY_MIN: Duration = Duration::from_secs(3);
 const EXPIRY_SECONDS: u64 = 14 * 24 * 3600;
 
 /// The kinds of the problems that are flaws.
-pub const FLAW_KINDS: [ProblemKind; 14] = [
+pub const FLAW_KINDS: [ProblemKind; 15] = [
     ProblemKind::UnknownSentinel,
     ProblemKind::ExpiringCertificate,
     ProblemKind::FailingDisk,
     ProblemKind::SmallServer,
     ProblemKind::DifferentSettings,
+    ProblemKind::DifferentClock,
     ProblemKind::MissingModule,
     ProblemKind::MissingIndex,
     ProblemKind::MixedVersions,
@@ -124,6 +125,7 @@ pub(crate) fn flaws(server: Server<'_>, role: Role<'_>, demands: Demands) -> Vec
             flaws.extend(own_flaws(server, demands));
             flaws.extend(as_successor(server, primary, demands));
             flaws.extend(primary.and_then(|primary| other_software(server, primary)));
+            flaws.extend(primary.and_then(|primary| other_clock(server, primary)));
             flaws.extend(primary.into_iter().flat_map(|primary| other_settings(server, primary)));
         }
         Role::Peer(other, bytes) => {
@@ -369,6 +371,24 @@ fn other_software(
         return None;
     };
     Some(Flaw::warning(ProblemKind::MixedVersions, text))
+}
+
+/// Keys keep their deadlines, so they expire by the clock of whichever server is the primary.
+fn other_clock(server: Server<'_>, primary: Server<'_>) -> Option<Flaw> {
+    let (own, theirs) = (&server.state.profile, &primary.state.profile);
+    let (difference, effect, severity) = match own.clock_lead_over(theirs) {
+        Some(lead) => (lead, "early", Severity::Loss),
+        None => (theirs.clock_lead_over(own)?, "late", Severity::Warning),
+    };
+    let text = format!(
+        "as the primary, {} would expire keys {:.1} s too {effect}, because its clock differs \
+         from that of {}: synchronize the clocks of their machines",
+        server.addr,
+        difference.as_secs_f64(),
+        primary.addr
+    );
+    (difference > CLOCK_DIFFERENCE_MAX)
+        .then(|| Flaw::new(ProblemKind::DifferentClock, severity, text))
 }
 
 /// The settings of another server that its clients would miss.

@@ -1,6 +1,7 @@
 //! What a server offers its clients: memory, settings and indexes. `fitness.rs` compares them.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use net::migrate::ServerMemory;
 use net::tls::Validity;
@@ -29,6 +30,9 @@ pub(crate) const INDEXES_FIELD: &str = "keyway_indexes";
 
 /// The field for the beginning and the end of its certificate, as a JSON array.
 pub(crate) const CERTIFICATE_FIELD: &str = "keyway_certificate";
+
+/// The field for how many milliseconds its clock is ahead of that of the dashboard: at least and at most, as a JSON array.
+pub(crate) const CLOCK_FIELD: &str = "keyway_clock_lead";
 
 /// The classes of events that `A` stands for in all versions.
 const ALL_CLASSES: &str = "g$lshzxe";
@@ -65,6 +69,8 @@ pub(crate) struct Profile {
     /// It writes the snapshot for a replica to the file that it loads when it starts.
     pub(crate) syncs_by_file: bool,
     pub(crate) certificate: Option<Validity>,
+    /// See [`CLOCK_FIELD`]. `None` before Redis 6.2.
+    clock_lead_ms: Option<(i64, i64)>,
 }
 
 impl Profile {
@@ -91,7 +97,15 @@ impl Profile {
             syncs_by_file: text(DISKLESS_FIELD) == Some("no"),
             stops_unsaved: text(SAVE_POINTS) == Some(""),
             certificate: certificate.map(|(start, end)| Validity { start, end }),
+            clock_lead_ms: text(CLOCK_FIELD).and_then(|json| serde_json::from_str(json).ok()),
         }
+    }
+
+    /// By how much its clock is certainly ahead of that of another server.
+    pub(crate) fn clock_lead_over(&self, other: &Self) -> Option<Duration> {
+        let (own_least, _) = self.clock_lead_ms?;
+        let (_, other_most) = other.clock_lead_ms?;
+        u64::try_from(own_least.saturating_sub(other_most)).ok().map(Duration::from_millis)
     }
 
     /// Whether it publishes every kind of event that another server does.

@@ -24,7 +24,7 @@ use crate::server::{Questions, ServerConn, ServerError};
 use crate::{functions, memory, stray};
 
 /// Deadlines are copied as they are, so keys expire earlier or later by the difference of the clocks.
-pub(crate) const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(1);
+pub const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(1);
 
 impl KeyTransfer {
     /// Chooses between a copy and moving keys one by one, for slots that do not migrate yet.

@@ -33,11 +33,18 @@ fn a_successor_is_only_refused_for_what_its_primary_would_not_do() {
         (ProblemKind::SmallServer, Severity::Loss),
         (ProblemKind::DifferentSettings, Severity::Warning),
     ];
+    let on_time = "keyway_clock_lead=[-1,1]";
+    let slow_clock = vec![(ProblemKind::DifferentClock, Severity::Warning)];
     let failed = "rdb_last_bgsave_status=err replica-ignore-disk-write-errors=yes";
     for (own, primary, expected) in [
         ("", "", vec![]),
         ("maxmemory=8000000", "", loss(ProblemKind::SmallServer)),
         ("maxmemory=12000000", "", vec![]),
+        ("keyway_clock_lead=[5000,5002]", on_time, loss(ProblemKind::DifferentClock)),
+        ("keyway_clock_lead=[-5002,-5000]", on_time, slow_clock),
+        ("keyway_clock_lead=[900,902]", on_time, vec![]),
+        // A slow answer proves nothing.
+        ("keyway_clock_lead=[0,4000]", "keyway_clock_lead=[-4000,0]", vec![]),
         ("maxmemory=8000000", "maxmemory=20000000", loss(ProblemKind::SmallServer)),
         (cache, cache, vec![]),
         (cache, "maxmemory=9000000", other_policy.clone()),
