@@ -34,6 +34,7 @@ pub use clients::proxies::{ProxyActivity, SlotRequests, Unanswered};
 pub use clients::sentinels::{MonitoredGroup, SentinelState};
 pub use clients::servers::Observed;
 pub use clients::servers::ServerInfo;
+pub use clients::servers::other_dashboards::dashboard_among;
 pub use clients::store::place::Place;
 pub use clients::store::relocation::{Relocation, RelocationError};
 pub use control::losses::FailoverRecord;

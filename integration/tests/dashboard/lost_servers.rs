@@ -103,6 +103,20 @@ fn one_server_has_one_place() {
 }
 
 #[test]
+fn an_empty_server_of_another_running_product_is_refused() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [mut other, own] = dirs.each_ref().map(|dir| KeywayDashboard::in_directory(dir.path()));
+    let server = RedisServer::start();
+    other.add_servers(&[server.addr()]);
+
+    let add = json!({"order": "add_servers", "addrs": [server.addr().to_string()]});
+    let refused = own.order(&add).expect_err("it has the slots of the other product");
+    assert!(refused.contains("another dashboard manages"), "{refused}");
+    other.kill();
+    own.expect(&add);
+}
+
+#[test]
 fn a_returned_server_gets_its_role_and_pauses_survive_a_restart() {
     let mut scene = group(1);
     scene.servers[0].kill();

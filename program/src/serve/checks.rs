@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use config::{Served, StatePath};
 use dashboard::product::Product;
-use dashboard::{Place, Relocation, RelocationError};
+use dashboard::{Place, Relocation, RelocationError, dashboard_among};
 use net::Connector;
 use routing::{BackendAddr, SlotTable};
 use slog::{Logger, warn};
@@ -159,7 +159,7 @@ async fn unshared_product(
     }
 }
 
-/// A server, and a client that is a dashboard. A dashboard sends a request every second, so an idle connection has lost its machine.
+/// A server, and a client that is a dashboard.
 async fn other_dashboard(
     served: &Served,
     addrs: BTreeSet<&String>,
@@ -174,13 +174,7 @@ async fn other_dashboard(
                 .await
                 .ok()?;
             let list = client.request(&[b"CLIENT", b"LIST"]).await.ok()?;
-            let peer = String::from_utf8_lossy(list.as_bytes()?).lines().find_map(|line| {
-                let field = |name| line.split(' ').find_map(|word| word.strip_prefix(name));
-                let is_active = field("name=")? == "keyway-dashboard"
-                    && field("idle=")?.parse::<u64>().ok()? <= 3;
-                field("addr=").filter(|_| is_active).map(str::to_owned)
-            });
-            Some((addr, peer?))
+            Some((addr, dashboard_among(list.as_bytes()?)?))
         }));
     }
     questions.join_all().await.into_iter().flatten().flatten().next()

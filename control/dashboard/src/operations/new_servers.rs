@@ -38,6 +38,15 @@ pub(crate) async fn check(control: &Control, addr: &str) -> Result<()> {
     if let Some(known) = known_as(control, addr).await {
         return Err(Refusal::new(format!("{addr} is the same server as {known}")).into());
     }
+    let is_own = control.read(|product| product.group_of_server(addr).is_some());
+    if !is_own && let Some(peer) = control.servers.other_dashboard(addr).await {
+        let text = format!(
+            "another dashboard manages {addr}: it is connected from {peer}. Two products would \
+             read and delete each other's keys: remove the server from that product, or stop its \
+             dashboards and proxies"
+        );
+        return Err(Refusal::new(text).into());
+    }
     Ok(())
 }
 
