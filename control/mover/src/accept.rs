@@ -182,11 +182,13 @@ async fn check_transfers(
     check_request(&transfers, reports).await?;
     let time = STRAY_SEARCH_TIME / u32::try_from(planned.len().max(1)).unwrap_or(u32::MAX);
     let mut warning = None;
+    let mut events = None;
     for Planned { transfer, unmoved, is_free } in &planned {
         if *is_free && !transfer.is_copy() {
             check_migrate(transfer, transfer.method().await?).await?;
         }
         check_stray_keys(transfer, unmoved, time).await?;
+        events = events.or(transfer::missing_events(transfer).await);
         if !transfer.is_copy() {
             warning = warning.or(one_way_reason(transfer).await);
         }
@@ -199,7 +201,7 @@ async fn check_transfers(
         )
     });
     let fallback = transfers.iter().find_map(KeyTransfer::copy_refusal).map(fallback_warning);
-    Ok(joined(fallback, warning))
+    Ok(joined(joined(fallback, warning), events))
 }
 
 /// What the clients of all proxies use. Fails for a proxy whose version cannot take part.

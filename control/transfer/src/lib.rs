@@ -24,6 +24,7 @@
 //! | `stray.rs`           | keys on the target that it should not have                           |
 //! | `functions.rs`       | copies function libraries to the target                              |
 //! | `modules.rs`         | the modules of a server, and its search indexes                      |
+//! | `keyspace_events.rs` | whether a target publishes the keyspace events of its source         |
 //! | `bulk.rs`            | moves keys with SCAN and MIGRATE; `batch_size.rs`, `rate_limiter.rs` |
 //! | `blocking.rs`        | keys that block both servers for long                                |
 //! | `census.rs`          | counts the keys of each slot on a server                             |
@@ -55,6 +56,7 @@ mod error;
 mod functions;
 mod import;
 mod key_transfer;
+mod keyspace_events;
 mod look;
 mod memory;
 mod migrate_command;
@@ -99,6 +101,7 @@ pub use import::{
     SourceNotes,
 };
 pub use key_transfer::{KeyTransfer, fence};
+pub use keyspace_events::{has_events_of, missing_events};
 pub use look::count_keys;
 pub use memory::{Obstacle, ObstacleKind, TransferNotes, megabytes};
 pub use observer::{ComparedKey, TransferObserver};

@@ -350,3 +350,18 @@ fn keys_of_an_unfinished_migration_are_not_stray_keys() {
     let report = wait_state(&mut admin, rest, "done");
     assert_eq!(report["progress"]["keys_moved"], 1);
 }
+
+#[test]
+fn a_move_warns_if_its_target_publishes_fewer_keyspace_events() {
+    let source = RedisServer::options().option("notify-keyspace-events", "Ex").start();
+    let proxy = KeptProxy::start(KeywayProxy::options(), &source);
+    for (slot, events, is_warned) in [("0", "Kx", true), ("1", "AKE", false)] {
+        let target = RedisServer::options().option("notify-keyspace-events", events).start();
+        let target = target.addr().to_string();
+        let order = ["move", "--slots", slot, "--to", &target, "--wait"];
+        let output = run_slots(&[proxy.admin_addr()], &order);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{said}");
+        assert_eq!(said.contains("CONFIG SET notify-keyspace-events xE"), is_warned, "{said}");
+    }
+}

@@ -34,9 +34,6 @@ pub(crate) const CERTIFICATE_FIELD: &str = "keyway_certificate";
 /// The field for how many milliseconds its clock is ahead of that of the dashboard: at least and at most, as a JSON array.
 pub(crate) const CLOCK_FIELD: &str = "keyway_clock_lead";
 
-/// The classes of events that `A` stands for in all versions.
-const ALL_CLASSES: &str = "g$lshzxe";
-
 /// Whether a server can write its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Disk {
@@ -113,9 +110,7 @@ impl Profile {
         let Some((own, other)) = self.events.as_ref().zip(other.events.as_ref()) else {
             return true;
         };
-        let has = |flag| own.contains(flag) || (own.contains('A') && !"KEmnoc".contains(flag));
-        // Without K or E, nothing is published.
-        !other.contains(['K', 'E']) || other.replace('A', ALL_CLASSES).chars().all(has)
+        transfer::has_events_of(own, other)
     }
 }
 
