@@ -1,5 +1,7 @@
 //! A subscriber gets every message of a server that keeps running, or is disconnected.
 
+#![cfg(test)]
+
 use std::time::Duration;
 
 use integration::log::note_fault;
