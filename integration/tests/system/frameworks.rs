@@ -17,7 +17,7 @@ use integration::{DEADLINE, RawClient, RedisServer, wait_until};
 
 use crate::clients::ask;
 use crate::operator::{LOOK_PERIOD, tags_of_groups};
-use crate::plan::{Plan, WITHOUT_PAUSE};
+use crate::plan::{Plan, SPLIT_TRANSACTIONS, WITHOUT_PAUSE};
 use crate::processes::other_machines;
 use crate::site::{Site, Victim};
 
@@ -117,7 +117,7 @@ fn damages_of_restart(name: &'static str) -> BTreeSet<Damage> {
 fn start_site(script: &'static str) -> Site {
     note_fault();
     let mut plan = Plan::scripted(script);
-    assert!(plan.site.add(WITHOUT_PAUSE));
+    assert!(plan.site.add(WITHOUT_PAUSE) && plan.site.add(SPLIT_TRANSACTIONS));
     Site::start(&plan)
 }
 

@@ -130,6 +130,9 @@ const OPEN_FAULTS: &[&str] = &[];
 /// A row that is never drawn: groups may flap.
 pub(crate) const WITHOUT_PAUSE: &str = "pause=none";
 
+/// A row that is never drawn: transactions may span several servers, as those of Sidekiq do.
+pub(crate) const SPLIT_TRANSACTIONS: &str = "transactions=split";
+
 /// The rows of a site, or of a site and a round.
 #[derive(Clone, Default)]
 pub(crate) struct Rows(Vec<&'static str>);

@@ -30,7 +30,7 @@ use crate::clients::{Entrance, ask};
 use crate::findings::time_of_hour;
 use crate::haproxy;
 use crate::interruptions::Steps;
-use crate::plan::{Plan, Rows, WITHOUT_PAUSE};
+use crate::plan::{Plan, Rows, SPLIT_TRANSACTIONS, WITHOUT_PAUSE};
 
 /// The user of the clients. The reference server has it, too.
 const USER: &str = "app on >app ~own:* %R~read:* &own:* +@all -@admin -strlen";
@@ -418,6 +418,9 @@ impl Site {
         }
         if self.rows.has("failures=disconnect") {
             options = options.config("server_failures = 'disconnect'");
+        }
+        if self.rows.has(SPLIT_TRANSACTIONS) {
+            options = options.config("cross_slot_transactions = 'split'");
         }
         if self.rows.has("compression=on") {
             options = options.config("compression = 'zstd'");
