@@ -213,7 +213,9 @@ impl Admission {
     fn refusal(&self, peer: SocketAddr) -> Option<&'static str> {
         if !self.shared.lifecycle.has_started() {
             debug!(self.log, "client refused: not online"; "peer" => %peer);
-            return Some(text::NOT_ONLINE);
+            // A load balancer may not have noticed the restart of this proxy.
+            let is_loading = self.shared.disconnects_on_failure();
+            return Some(if is_loading { text::LOADING_NOT_ONLINE } else { text::NOT_ONLINE });
         }
         (self.shared.clients() >= self.shared.settings.config.proxy_max_clients).then(|| {
             if let Some(refused) = self.limit_refusals.borrow_mut().occurred(Instant::now()) {

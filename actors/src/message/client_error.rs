@@ -420,6 +420,7 @@ pub(crate) mod text {
     pub(crate) const CLIENT_ID: &str = "ERR client-id should be greater than 0";
     pub(crate) const INVALID_CURSOR: &str = "ERR invalid cursor";
     pub(crate) const NOT_ONLINE: &str = "ERR router is not online";
+    pub(crate) const LOADING_NOT_ONLINE: &str = "LOADING router is not online";
     pub(crate) const MAX_CLIENTS: &str = "ERR max number of clients reached";
     pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot: see `keyway admin placement suggest`";
     pub(crate) const ACL_UNCHECKED: &str = "ERR the servers could not check the user with ACL \

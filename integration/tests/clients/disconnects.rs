@@ -199,6 +199,12 @@ fn a_server_that_loads_its_data_causes_no_second_write() {
 }
 
 #[test]
+fn a_proxy_that_is_not_online_yet_looks_like_a_server_that_loads() {
+    let proxy = options().start();
+    assert_eq!(text(proxy.client().read_to_close()), "-LOADING router is not online ");
+}
+
+#[test]
 fn the_dialects_of_other_proxies_keep_their_errors() {
     let groups = with_dead_server(options().config("compat = 'codis'"));
     let reply = replies(&mut sent(&groups, "GET {dead}"), 1);
