@@ -1,13 +1,15 @@
 """Kills a primary while clients write through Keyway, and reports what these clients noticed.
 
 Each client writes numbered keys, one after the other, and notes each acknowledgement. It repeats no
-request. At the end, all acknowledged keys are read. No figure comes from Keyway itself.
+request, and reconnects if its connection is closed, which counts as an error. At the end, all
+acknowledged keys are read. No figure comes from Keyway itself.
 
 The exit status is 1 if an acknowledged write is missing, if writes do not resume, or if a client of
 the other group gets an error.
 """
 
 import argparse
+import io
 import os
 import signal
 import socket
@@ -36,11 +38,19 @@ class Connection:
     """A client for the Redis protocol, with the replies that SET and MGET can get."""
 
     def __init__(self, port: int, authority: str | None) -> None:
-        connection = socket.create_connection(("127.0.0.1", port), DEADLINE_SECONDS)
-        if authority is not None:
-            context = ssl.create_default_context(cafile=authority)
+        self.port = port
+        self.authority = authority
+        self.stream = self.connect()
+
+    def connect(self) -> io.BufferedRWPair:
+        connection = socket.create_connection(("127.0.0.1", self.port), DEADLINE_SECONDS)
+        if self.authority is not None:
+            context = ssl.create_default_context(cafile=self.authority)
             connection = context.wrap_socket(connection, server_hostname="127.0.0.1")
-        self.stream = connection.makefile("rwb")
+        return connection.makefile("rwb")
+
+    def reconnect(self) -> None:
+        self.stream = self.connect()
 
     def set(self, key: str, value: str) -> None:
         self.send(["SET", key, value])
@@ -75,7 +85,7 @@ class Connection:
 
 
 class Writer(threading.Thread):
-    """A client that writes new keys until it is stopped or loses its connection."""
+    """A client that writes new keys until it is stopped or cannot connect."""
 
     def __init__(self, connection: Connection, prefix: str) -> None:
         super().__init__(daemon=True)
@@ -87,6 +97,12 @@ class Writer(threading.Thread):
         self.errors: list[str] = []
 
     def run(self) -> None:
+        try:
+            self.write_keys()
+        except OSError as error:
+            self.errors.append(str(error))
+
+    def write_keys(self) -> None:
         number = 0
         while not self.must_stop.is_set():
             number += 1
@@ -96,9 +112,10 @@ class Writer(threading.Thread):
             except ErrorReply as error:
                 self.errors.append(str(error))
                 continue
-            except OSError as error:
+            except ConnectionError as error:
                 self.errors.append(str(error))
-                return
+                self.connection.reconnect()
+                continue
             self.acknowledgement_times.append(time.monotonic())
             self.acknowledged_keys.append(key)
 
