@@ -74,11 +74,14 @@ pub(crate) async fn elect(
         let mut changes = Vec::new();
         if let Some(node) = &node {
             let leader = Dashboard::decode(&path, &node.data)?;
-            if node.stat.lifetime == Lifetime::Session || answers(http, &leader).await {
-                return Ok(Elected::Follower(Box::new(leader), watch));
+            // This process has ended its earlier term. After an outage, the coordinator keeps that session for some seconds.
+            if !is_same_process(&leader, own) {
+                if node.stat.lifetime == Lifetime::Session || answers(http, &leader).await {
+                    return Ok(Elected::Follower(Box::new(leader), watch));
+                }
+                warn!(log, "replacing the lock of a dashboard that does not answer";
+                    "dashboard" => &leader.admin_addr);
             }
-            warn!(log, "replacing the lock of a dashboard that does not answer";
-                "dashboard" => &leader.admin_addr);
             changes.push(Change::Delete { path: path.clone(), version: Some(node.stat.version) });
         }
         changes.push(Change::Create {
@@ -103,6 +106,13 @@ pub(crate) async fn elect(
             Err(error) => return Err(error),
         }
     }
+}
+
+fn is_same_process(one: &Dashboard, other: &Dashboard) -> bool {
+    one.token == other.token
+        && one.admin_addr == other.admin_addr
+        && one.pid == other.pid
+        && one.start_time == other.start_time
 }
 
 /// The epoch of a new leader, and the change that begins it.
