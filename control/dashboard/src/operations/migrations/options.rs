@@ -1,6 +1,7 @@
 //! The options of a single request for migrations. They are stored with its slots.
 
 use admin_api::moves::{MethodChoice, MoveOptions, StrayKeys};
+use admin_api::problems::ProblemKind;
 use coordinator::codis3::{ActionState, Slot, SlotAction};
 
 use super::{Migrations, requests};
@@ -8,13 +9,28 @@ use crate::control::Control;
 use crate::control::guard::Consent;
 use crate::error::Result;
 use crate::order::Allowed;
+use crate::problem::Problem;
 use crate::product::{KEY_SPACE, Product, ProductChange, Refusal};
 
-/// The stored options of slots that migrate together.
+fn decode(slot: &Slot) -> Result<MoveOptions, serde_json::Error> {
+    serde_json::from_value(slot.action.options.clone().into())
+}
+
+/// The stored options of slots that migrate together. Instead of damaged ones, they get the defaults, which delete no stray keys.
 pub(super) fn of_slots(control: &Control, slots: &[u16]) -> MoveOptions {
-    let stored =
-        control.read(|product| Some(product.slot(*slots.first()?).ok()?.action.options.clone()));
-    serde_json::from_value(stored.unwrap_or_default().into()).unwrap_or_default()
+    let stored = control.read(|product| decode(product.slot(*slots.first()?).ok()?).ok());
+    stored.unwrap_or_default()
+}
+
+/// The first slot whose options are damaged.
+pub(super) fn damaged(product: &Product) -> Option<Problem> {
+    let mut slots = product.slots().iter().filter(|slot| !slot.action.options.is_empty());
+    let (id, cause) = slots.find_map(|slot| Some((slot.id, decode(slot).err()?)))?;
+    let text = format!(
+        "the stored options for the migration of slot {id} are damaged ({cause}), so it uses the \
+         defaults. To give it other ones, cancel it, and request it again"
+    );
+    Some(Problem::new(ProblemKind::DamagedState, text))
 }
 
 pub(super) fn may_copy(control: &Control, options: &MoveOptions) -> bool {
@@ -105,4 +121,20 @@ fn with_key_limit(
         }))
     };
     slots.iter().map(change).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_that_do_not_decode_are_a_problem() {
+        for (limit, is_damaged) in [(5.into(), false), ("many".into(), true)] {
+            let mut product = Product::default();
+            let mut slot = product.slot(7).unwrap().clone();
+            slot.action.options.insert("max_key_bytes".to_owned(), limit);
+            product.apply(&[ProductChange::Slot(slot)]);
+            assert_eq!(damaged(&product).is_some(), is_damaged);
+        }
+    }
 }

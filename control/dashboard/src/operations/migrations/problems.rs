@@ -7,7 +7,7 @@ use transfer::{Obstacle, ObstacleKind};
 use super::drain::Drain;
 use super::kept_keys::KeptKeys;
 use super::running::Running;
-use super::{Migrations, slot_set};
+use super::{Migrations, options, slot_set};
 use crate::error::DashboardError;
 use crate::order::Order;
 use crate::problem::{Problem, Remedy};
@@ -31,6 +31,7 @@ impl Migrations {
             Problem::new(ProblemKind::Leftovers, text).warning().of_group(*group)
         }));
         problems.extend(self.kept_keys.borrow().iter().map(KeptKeys::problem));
+        problems.extend(self.control.read(options::damaged));
         let open = self
             .control
             .read(|product| product.slots_where(|slot| slot.action.state != ActionState::Nothing));
