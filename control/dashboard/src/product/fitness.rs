@@ -2,17 +2,15 @@
 //!
 //! Invariants: O-4 only [`flaws`] answers that. A flaw never blocks an automatic failover: it ranks equally current candidates.
 
-use std::time::Duration;
+mod restarts;
 
 use admin_api::problems::ProblemKind;
 use net::tls::Validity;
 use transfer::{CLOCK_DIFFERENCE_MAX, megabytes};
 
+use self::restarts::{failed_rewrite, fast_sync, old_snapshot};
 use super::profile::{Disk, Profile};
 use super::server_state::ServerState;
-
-/// The time that the dashboard needs to find a restart and to park the replicas.
-const SYNC_DELAY_MIN: Duration = Duration::from_secs(3);
 
 /// A certificate is reported so many seconds before its end, but only in the last quarter of its life.
 const EXPIRY_SECONDS: u64 = 14 * 24 * 3600;
@@ -118,7 +116,7 @@ pub(crate) fn flaws(server: Server<'_>, role: Role<'_>, demands: Demands) -> Vec
     match role {
         Role::Primary => {
             flaws.extend(own_flaws(server, demands));
-            flaws.extend(fast_sync(server).filter(|_| demands.replicas > 0));
+            flaws.extend(fast_sync(server, demands.replicas));
             flaws.extend(old_snapshot(server));
         }
         Role::Replica(primary) => {
@@ -210,6 +208,7 @@ fn own_flaws(Server { addr, state }: Server<'_>, demands: Demands) -> Vec<Flaw> 
             .certificate
             .and_then(|validity| expiring(addr, validity, demands.now, reload)),
     );
+    flaws.extend(failed_rewrite(Server { addr, state }));
     if demands.replicas == 0 {
         return flaws;
     }
@@ -228,33 +227,6 @@ fn own_flaws(Server { addr, state }: Server<'_>, demands: Demands) -> Vec<Flaw> 
         )));
     }
     flaws
-}
-
-fn fast_sync(Server { addr, state }: Server<'_>) -> Option<Flaw> {
-    state.sync_delay.filter(|delay| *delay < SYNC_DELAY_MIN)?;
-    Some(Flaw::warning(
-        ProblemKind::FastSync,
-        format!(
-            "if {addr} restarts without its data, its replicas delete theirs before the dashboard can prevent it: set \
-         repl-diskless-sync yes and repl-diskless-sync-delay 5 on all servers of the group"
-        ),
-    ))
-}
-
-/// A server without persistence that writes a snapshot for each backup, move and new replica.
-fn old_snapshot(Server { addr, state }: Server<'_>) -> Option<Flaw> {
-    let is_left =
-        state.profile.syncs_by_file && state.profile.stops_unsaved && state.aof_bytes.is_none();
-    is_left.then(|| {
-        Flaw::warning(
-            ProblemKind::OldSnapshot,
-            format!(
-                "{addr} saves nothing, but a backup, a move or a new replica leaves a snapshot, \
-                 whose old keys return when it restarts: set repl-diskless-sync yes, and delete \
-                 that file"
-            ),
-        )
-    })
 }
 
 /// What a replica would do as the primary. It ignores its `maxmemory` until then.

@@ -12,13 +12,16 @@ use super::server_state::{ServerInfo, version};
 pub(crate) const DISKLESS_FIELD: &str = "repl-diskless-sync";
 
 /// The settings that are fields under their own names.
-pub(crate) const COMPARED_SETTINGS: [&str; 4] = [EVENTS, DATABASES, VALUE_LIMIT, SAVE_POINTS];
+pub(crate) const COMPARED_SETTINGS: [&str; 6] =
+    [EVENTS, DATABASES, VALUE_LIMIT, SAVE_POINTS, ON_SIGTERM, SYNC_REPLICAS_MAX];
 pub(crate) const DISK_SETTINGS: [&str; 2] = [STOPS_WRITES, IGNORES_DISK];
 
 const EVENTS: &str = "notify-keyspace-events";
 const DATABASES: &str = "databases";
 const VALUE_LIMIT: &str = "proto-max-bulk-len";
 const SAVE_POINTS: &str = "save";
+const ON_SIGTERM: &str = "shutdown-on-sigterm";
+const SYNC_REPLICAS_MAX: &str = "repl-diskless-sync-max-replicas";
 const STOPS_WRITES: &str = "stop-writes-on-bgsave-error";
 pub(crate) const IGNORES_DISK: &str = "replica-ignore-disk-write-errors";
 
@@ -61,7 +64,11 @@ pub(crate) struct Profile {
     pub(crate) indexes: BTreeSet<String>,
     pub(crate) sentinels: Option<u64>,
     pub(crate) disk: Disk,
-    /// It is known to have no save points, so it saves no snapshot when it stops.
+    /// The last rewrite of its append-only file has failed.
+    pub(crate) has_failed_rewrite: bool,
+    /// With so many waiting replicas, it sends its snapshot without a delay. 0: never.
+    pub(crate) sync_replicas_max: u64,
+    /// It is known to save no snapshot when it stops.
     pub(crate) stops_unsaved: bool,
     /// It writes the snapshot for a replica to the file that it loads when it starts.
     pub(crate) syncs_by_file: bool,
@@ -76,6 +83,8 @@ impl Profile {
         let number = |name: &str| text(name)?.parse::<u64>().ok();
         let memory = ServerMemory::of(text);
         let certificate = text(CERTIFICATE_FIELD).and_then(|json| serde_json::from_str(json).ok());
+        let saves_on_sigterm =
+            text(ON_SIGTERM).is_some_and(|flags| flags.split(' ').any(|flag| flag == "save"));
         Self {
             is_proxy: info.contains_key(net::client::PROXY_FIELD),
             is_cluster_node: text("cluster_enabled") == Some("1"),
@@ -92,7 +101,10 @@ impl Profile {
             sentinels: if has_channels(info) { number(SENTINELS_FIELD) } else { Some(0) },
             disk: disk(info),
             syncs_by_file: text(DISKLESS_FIELD) == Some("no"),
-            stops_unsaved: text(SAVE_POINTS) == Some(""),
+            has_failed_rewrite: text("aof_enabled") == Some("1")
+                && text("aof_last_bgrewrite_status") == Some("err"),
+            sync_replicas_max: number(SYNC_REPLICAS_MAX).unwrap_or(0),
+            stops_unsaved: text(SAVE_POINTS) == Some("") && !saves_on_sigterm,
             certificate: certificate.map(|(start, end)| Validity { start, end }),
             clock_lead_ms: text(CLOCK_FIELD).and_then(|json| serde_json::from_str(json).ok()),
         }

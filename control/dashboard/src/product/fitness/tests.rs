@@ -149,3 +149,23 @@ fn only_a_server_without_persistence_is_warned_of_the_file_of_a_synchronization(
         assert_eq!(found(own, "", |_| Role::Primary), Vec::from_iter(expected), "{own}");
     }
 }
+
+#[test]
+fn what_endangers_the_data_at_a_restart_is_a_warning() {
+    let warning = |kind| vec![(kind, Severity::Warning)];
+    for (own, expected) in [
+        ("repl-diskless-sync-max-replicas=0", vec![]),
+        ("repl-diskless-sync-max-replicas=1", warning(ProblemKind::FastSync)),
+        ("repl-diskless-sync-max-replicas=2", vec![]),
+        ("aof_enabled=1 aof_last_bgrewrite_status=err", warning(ProblemKind::FailingDisk)),
+        ("aof_enabled=0 aof_last_bgrewrite_status=err", vec![]),
+    ] {
+        assert_eq!(found(own, "", |_| Role::Primary), expected, "{own}");
+    }
+}
+
+#[test]
+fn a_server_that_saves_at_its_shutdown_does_not_stop_unsaved() {
+    assert!(state("save= shutdown-on-sigterm=nosave").profile.stops_unsaved);
+    assert!(!state("save= shutdown-on-sigterm=save").profile.stops_unsaved);
+}
