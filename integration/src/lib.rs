@@ -4,6 +4,7 @@
 //! * [`time_limits`]: requests that must succeed although a test has shortened a time limit.
 //! * [`process`]: a child process that is killed at the end of the test.
 //! * [`redis_server`]: a real `redis-server`.
+//! * [`power`]: what a power failure leaves of its files.
 //! * [`redis_cluster`]: a real Redis Cluster.
 //! * [`sentinel`]: a real Redis Sentinel.
 //! * [`proxy`]: the `keyway` binary, its log, and checks at its end.
@@ -58,6 +59,7 @@ pub mod moves;
 pub mod network;
 pub mod old_dashboard;
 pub mod ports;
+pub mod power;
 pub mod process;
 pub mod product;
 pub mod programs;

@@ -46,6 +46,7 @@ pub struct RedisOptions {
     arguments: Vec<String>,
     password: Option<String>,
     is_replica: bool,
+    records_syncs: bool,
     file: Option<PathBuf>,
     tls: Option<PemFiles>,
     watch: Option<Arc<dyn Watch>>,
@@ -92,6 +93,19 @@ impl RedisOptions {
     #[must_use]
     pub fn with_search(self) -> Self {
         self.option("loadmodule", SEARCH_MODULE)
+    }
+
+    /// Records how much of each file is on the disk, for [`RedisServer::lose_power`].
+    #[must_use]
+    pub fn recording_syncs(mut self) -> Self {
+        self.records_syncs = true;
+        self
+    }
+
+    /// Starts the server as a replica of nobody, as the units of `keyway setup` do.
+    #[must_use]
+    pub fn parked(self) -> Self {
+        self.option("replicaof", "127.0.0.1 0")
     }
 
     /// Starts the server on this host.
@@ -378,6 +392,9 @@ fn launch(options: &RedisOptions, dir: &TempDir, port: u16) -> Process {
         .arg(dir.path())
         .args(&options.arguments)
         .stdout(log);
+    if options.records_syncs {
+        command.env("LD_PRELOAD", crate::power::library_in(dir.path()));
+    }
     let mut process = Process::spawn(&program, &mut command).unwrap_or_else(|error| {
         panic!("start {program}: {error}; get it with: sudo apt-get install redis-server")
     });
