@@ -109,19 +109,31 @@ function problemItem(problem, successors) {
   const item = element("li", element("span", ...withCode(sentence(problem.text))));
   item.dataset.kind = problem.is_warning ? "note" : isOutage(problem) ? "bad" : "warn";
   item.dataset.problem = problem.kind;
-  const { kind, text, group, remedy } = problem;
+  const { kind, text, group, remedy, choices = [] } = problem;
   if (kind) item.append(Object.assign(element("a", "Explain"), { href: `/page/problems.html#${encodeURIComponent(kind)}`, target: "_blank", title: kind }));
   if (remedy) {
-    const label = remedy.label.charAt(0).toUpperCase() + remedy.label.slice(1).replaceAll("`", "");
     const { order } = remedy;
-    const made = button(label, "remedy", { text, label, order: JSON.stringify(order) });
-    made.classList.toggle("losing", LOSING_ORDERS.includes(order.order) && !(order.order === "promote" && successors.includes(order.addr)));
-    item.append(made);
+    const isLosing = LOSING_ORDERS.includes(order.order) && !(order.order === "promote" && successors.includes(order.addr));
+    item.append(remedyButton(text, remedy, isLosing));
+  } else if (choices.length > 0) {
+    item.append(...choices.map((choice) => remedyButton(text, choice, true)));
   } else if (DIALOGS.has(kind)) {
     const [label, action] = DIALOGS.get(kind) ?? [];
     item.append(button(label, action, group ? { group } : {}));
   }
   return item;
+}
+
+/**
+ * @param {string} text the problem
+ * @param {import("./product.js").Remedy} remedy
+ * @param {boolean} isLosing whether it can delete or hide keys
+ */
+function remedyButton(text, remedy, isLosing) {
+  const label = remedy.label.charAt(0).toUpperCase() + remedy.label.slice(1).replaceAll("`", "");
+  const made = button(label, "remedy", { text, label, order: JSON.stringify(remedy.order) });
+  made.classList.toggle("losing", isLosing);
+  return made;
 }
 
 /** @param {Failover} failover */

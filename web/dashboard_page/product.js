@@ -7,7 +7,7 @@ import { slotNumbers } from "./ranges.js";
  * @typedef {{ addr: string, error: ?string, keys: number, memory: number, memory_max: number, memory_growth?: ?number, serves_reads: boolean, is_in_maintenance?: boolean }} Server
  * @typedef {{ id: number, slots: string, is_draining?: boolean, servers: Server[] }} Group
  * @typedef {{ label: string, order: Order }} Remedy
- * @typedef {{ kind: string, text: string, is_warning: boolean, group?: ?number, remedy?: ?Remedy }} Problem
+ * @typedef {{ kind: string, text: string, is_warning: boolean, group?: ?number, remedy?: ?Remedy, choices?: Remedy[] }} Problem
  * @typedef {{ time: number, user: string, action: string, error?: string, is_queued?: boolean }} ProductEvent
  */
 

@@ -119,8 +119,11 @@ pub struct ProblemReport {
     pub is_warning: bool,
     /// The group that it concerns.
     pub group: Option<u16>,
-    /// What ends it.
+    /// What ends it without losing an acknowledged write.
     pub remedy: Option<RemedyReport>,
+    /// Without such a remedy, the ways to end it. The text says what each one may lose.
+    #[serde(default)]
+    pub choices: Vec<RemedyReport>,
 }
 
 /// A reason why a server is not known to be fit for its place in a list of groups.

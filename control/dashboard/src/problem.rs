@@ -15,8 +15,10 @@ pub struct Problem {
     pub is_warning: bool,
     /// The group that it concerns.
     pub group: Option<u16>,
-    /// What ends it.
+    /// What ends it without losing an acknowledged write (INVARIANT W-3).
     pub remedy: Option<Remedy>,
+    /// Without such a remedy, the ways to end it. The text says what each one may lose.
+    pub choices: Vec<Remedy>,
 }
 
 /// A request that ends a problem.
@@ -32,7 +34,8 @@ pub struct Remedy {
 
 impl Problem {
     pub(crate) fn new(kind: ProblemKind, text: impl Into<String>) -> Self {
-        Self { kind, text: text.into(), is_warning: false, group: None, remedy: None }
+        let text = text.into();
+        Self { kind, text, is_warning: false, group: None, remedy: None, choices: Vec::new() }
     }
 
     pub(crate) fn warning(self) -> Self {
@@ -45,6 +48,10 @@ impl Problem {
 
     pub(crate) fn with_remedy(self, remedy: Remedy) -> Self {
         Self { remedy: Some(remedy), ..self }
+    }
+
+    pub(crate) fn with_choices(self, choices: impl IntoIterator<Item = Remedy>) -> Self {
+        Self { choices: choices.into_iter().collect(), ..self }
     }
 }
 

@@ -45,6 +45,7 @@ mod forms;
 mod groups;
 pub(crate) mod growth;
 mod import;
+pub(crate) mod persistence;
 pub(crate) mod profile;
 mod promotion;
 mod rebalance;

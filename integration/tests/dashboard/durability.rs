@@ -11,6 +11,7 @@ mod refusals;
 mod role_changes;
 mod scene;
 mod short_outages;
+mod site_restarts;
 
 use std::time::Duration;
 
@@ -358,7 +359,7 @@ fn an_old_primary_whose_file_lacks_deletions_follows_the_member_that_took_over()
         let size = ask(scene.servers[0].client(), "DBSIZE");
         if size == ":103" { Ok(()) } else { Err(size) }
     });
-    scene.dashboard = integration::KeywayDashboard::with_failover(scene.dir.path(), None, &[]);
+    scene.restart_dashboard();
     scene.wait("the old primary follows", |product| {
         let replica = &product["groups"][0]["servers"][1];
         replica["addr"] == scene.servers[0].addr().to_string() && replica["keys"] == 3

@@ -1,4 +1,4 @@
-//! The servers of a group have different keys, and the first remedy keeps the side that has them.
+//! The servers of a group have different keys, and the remedy or the first choice keeps the side that has them.
 
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -18,7 +18,8 @@ fn replica_returns_after_a_loss(group: &mut Group<'_>) {
         report.has("lost_data") && group.is_served()
     });
     group.restart_following(1, group.addrs[0]);
-    group.wait("the remedy is a promotion", |report| report.remedy() == Some(&group.promotion(1)));
+    group.wait_choice(&group.promotion(1));
+    assert_eq!(group.report().remedy(), None);
     group.confirm(&group.promotion(1));
     group.wait_primary(1);
     group.expect_old_keys();
@@ -43,7 +44,7 @@ fn replica_is_behind(group: &mut Group<'_>) {
     );
     group.confirm(&group.promotion(1));
     group.servers[0].restart();
-    group.wait("the remedy is a promotion", |report| report.remedy() == Some(&group.promotion(0)));
+    group.wait_choice(&group.promotion(0));
     group.confirm(&group.promotion(0));
     group.wait_primary(0);
     expect_keys(group.client(), &keys);
@@ -87,7 +88,7 @@ fn primary_is_restored(group: &mut Group<'_>) {
     group.expect_question(&group.promotion(1));
     group.servers[0].restart();
     let order = json!({"order": "synchronize", "addr": group.addr(1)});
-    group.wait("the replica keeps its keys", |report| report.remedy() == Some(&order));
+    group.wait_choice(&order);
     assert!(group.expect_question(&order).contains("has 10 keys"));
     group.confirm(&order);
     group.expect_recovery();

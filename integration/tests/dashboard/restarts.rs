@@ -107,6 +107,8 @@ fn operator_keeps_the_old_keys(group: &mut Group<'_>, disk: Disk, delay_ms: u64)
     let keys = replica_keeps_its_keys(group, disk, delay_ms);
     assert_eq!(group.wait_remedy(), group.promotion(1));
     assert_eq!(group.client().text(&["SET", &group.key("later"), "value"]), "+OK\r\n");
+    // Either side has acknowledged writes now.
+    group.wait_choice(&group.promotion(1));
     let question = group.expect_question(&group.promotion(1));
     assert!(question.contains(&group.addr(0)), "it names the server that loses writes: {question}");
     group.confirm(&group.promotion(1));
@@ -137,10 +139,11 @@ fn replica_keeps_its_newer_file(group: &mut Group<'_>) {
     group.wait("the replica is kept", |report| report.has("only_copy") && group.is_served());
     let_pass(WIPE_TIME);
     assert_eq!(group.servers[1].client().text(&["GET", key]), "$5\r\nnewer\r\n");
-    let remedy = group.wait_remedy();
-    group.expect_question(&remedy);
+    let order = json!({"order": "synchronize", "addr": group.addr(1)});
+    group.wait_choice(&order);
+    group.expect_question(&order);
     group.servers[0].configure("repl-diskless-sync-delay", "0");
-    group.confirm(&remedy);
+    group.confirm(&order);
     group.expect_recovery();
 }
 

@@ -264,9 +264,9 @@ impl Site {
         if self.rows.has("memory=evicting") {
             problems.iter().for_each(|problem| self.give_memory(problem["text"].as_str().unwrap()));
         }
-        seen.retain(|command, _| problems.iter().any(|it| it["remedy"]["command"] == **command));
+        seen.retain(|command, _| problems.iter().any(|problem| way_on(problem) == Some(command)));
         if let Some((problem, command)) =
-            problems.iter().find_map(|it| Some((it, it["remedy"]["command"].as_str()?)))
+            problems.iter().find_map(|problem| Some((problem, way_on(problem)?)))
         {
             // What was removed would not take part in the next round.
             let patience = if command.contains("remove") { DEADLINE } else { PATIENCE };
@@ -305,6 +305,11 @@ impl Site {
             () => Ok(()),
         }
     }
+}
+
+/// The remedy of a problem, or else its first choice. The judge decides whether that was allowed to lose writes.
+fn way_on(problem: &Value) -> Option<&str> {
+    problem["remedy"]["command"].as_str().or(problem["choices"][0]["command"].as_str())
 }
 
 /// Whether writes are durable, and a replica of a group with slots is not in sync.

@@ -19,7 +19,7 @@ const SITE: &[&str] = &[
     "servers=redis7 servers=redis8 servers=valkey servers=mixed servers=upgrading servers=module",
     "groups=2 groups=3",
     "replicas=0 replicas=1 replicas=1 replicas=1 replicas=2",
-    "persistence=none persistence=snapshot persistence=aof",
+    "persistence=none persistence=snapshot persistence=aof persistence=aof persistence=aof-always",
     "memory=unlimited memory=limited memory=cache memory=evicting-replicas",
     "keys=few keys=many",
     "store=own store=directory store=etcd store=zookeeper",

@@ -62,6 +62,9 @@ impl Site {
 
     pub(crate) fn restart(&mut self, victim: Victim) {
         self.old_logs.extend(self.log_of(victim));
+        if let (Victim::Server(at), Some(_)) = (victim, &self.network) {
+            self.park_at_start(at);
+        }
         match (victim, &mut self.coordinator) {
             (Victim::Server(at), _) => self.servers[at].restart(),
             (Victim::Proxy(at), _) => self.proxies[at] = self.proxy(at).start(),
@@ -72,6 +75,15 @@ impl Site {
             (Victim::Member(at), Coordinator::ZooKeeper(all)) => all.restart(at),
             // `serve` restarts its dashboard itself.
             (Victim::Dashboard(_) | Victim::Member(_), _) => {}
+        }
+    }
+
+    /// As the unit of `keyway setup` does. The last role in the file counts.
+    fn park_at_start(&self, server: usize) {
+        let path = self.dir_of(Victim::Server(server)).join("redis.conf");
+        if self.servers[server].dir().join("appendonlydir").exists() {
+            let settings = fs::read_to_string(&path).unwrap();
+            fs::write(path, settings + "\nreplicaof 127.0.0.1 0\n").unwrap();
         }
     }
 

@@ -256,6 +256,7 @@ impl Site {
             for (row, name, value) in [
                 ("", "enable-debug-command", "local"),
                 ("persistence=aof", "appendonly", "yes"),
+                ("persistence=aof-always", "appendfsync", "always"),
                 ("memory=limited|memory=cache", "maxmemory", "128mb"),
                 ("memory=cache", "maxmemory-policy", "allkeys-lru"),
                 ("users=on", "masterauth", self.password()),
@@ -264,6 +265,9 @@ impl Site {
             }
             if self.rows.has("users=on") {
                 options = options.password(self.password());
+            }
+            if self.rows.has("persistence=aof-always") {
+                options = options.recording_syncs();
             }
             if let Some((files, _)) = &self.tls {
                 options = options.tls(files);

@@ -14,7 +14,7 @@ use admin_api::product::{
 use dashboard::stored::{ActionState, Group, GroupServer, PromotingState, Proxy, Slot, SyncState};
 use dashboard::{
     BatchProgress, DashboardError, FailoverRecord, MonitoredGroup, Problem, ProductOverview,
-    QueryLoad, ServerInfo, key_count,
+    QueryLoad, Remedy, ServerInfo, key_count,
 };
 use routing::KeySpace;
 use serde::Deserialize;
@@ -47,7 +47,11 @@ pub(super) async fn page(request: HttpRequest, admin: Data<DashboardAdmin>) -> R
             ..ProblemReport::default()
         };
         // Each remedy needs the coordinator.
-        let others = report.details.iter().map(|one| ProblemReport { remedy: None, ..one.clone() });
+        let others = report.details.iter().map(|one| ProblemReport {
+            remedy: None,
+            choices: Vec::new(),
+            ..one.clone()
+        });
         let all = std::iter::once(outdated).chain(others).collect();
         set_problems(&mut report, all);
     }
@@ -165,23 +169,36 @@ fn problem(problem: &Problem) -> ProblemReport {
         text: problem.text.clone(),
         is_warning: problem.is_warning,
         group: problem.group,
-        remedy: problem.remedy.as_ref().map(|remedy| RemedyReport {
-            label: remedy.label.clone(),
-            command: format!("keyway admin {}", remedy.command),
-            order: serde_json::to_value(&remedy.order).unwrap_or_default(),
-        }),
+        remedy: problem.remedy.as_ref().map(remedy),
+        choices: problem.choices.iter().map(remedy).collect(),
     }
+}
+
+fn remedy(remedy: &Remedy) -> RemedyReport {
+    RemedyReport {
+        label: remedy.label.clone(),
+        command: format!("keyway admin {}", remedy.command),
+        order: serde_json::to_value(&remedy.order).unwrap_or_default(),
+    }
+}
+
+/// The text of a problem, with its commands.
+fn with_commands(problem: &ProblemReport) -> String {
+    if let Some(remedy) = &problem.remedy {
+        return format!("{}. Remedy: `{}`", problem.text, remedy.command);
+    }
+    if problem.choices.is_empty() {
+        return problem.text.clone();
+    }
+    let commands = problem.choices.iter().map(|choice| format!("`{}`", choice.command));
+    format!("{}. If you accept the loss: {}", problem.text, Vec::from_iter(commands).join(" or "))
 }
 
 /// Sets the problems and the warnings, and their texts.
 fn set_problems(report: &mut ProductReport, mut all: Vec<ProblemReport>) {
     all.sort_by_key(|one| one.is_warning);
-    let text = |one: &ProblemReport| match &one.remedy {
-        Some(remedy) => format!("{}. Remedy: `{}`", one.text, remedy.command),
-        None => one.text.clone(),
-    };
-    report.problems = all.iter().filter(|one| !one.is_warning).map(text).collect();
-    report.warnings = all.iter().filter(|one| one.is_warning).map(text).collect();
+    report.problems = all.iter().filter(|one| !one.is_warning).map(with_commands).collect();
+    report.warnings = all.iter().filter(|one| one.is_warning).map(with_commands).collect();
     report.details = all;
 }
 

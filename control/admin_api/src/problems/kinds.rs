@@ -17,11 +17,16 @@ kinds! {
         RestartedPrimary = "restarted_primary",
             "A primary has restarted. It loads its data, or the dashboard still compares it with its replicas.",
             "Requests for its slots fail until it is checked.",
-            "Wait. If loading takes too long, promote the replica that the problem names.";
+            "Wait, and start the in-sync replica if the problem names one. If loading takes too \
+             long, promote the replica that the problem names.";
         LostPrimary = "lost_primary",
-            "A primary has returned with less data than another server of its group.",
+            "A primary has returned with less data than another server of its group, or it is \
+             unknown which one has the latest writes.",
             "Requests for its slots fail, so that nobody reads or overwrites incomplete data.",
-            "Promote the server that has the data. To continue with the data of the primary instead, synchronize that server, which deletes its keys.";
+            "Run the remedy, if the problem has one. Otherwise find out which server has the \
+             later writes: the numbers of keys do not show it. Promote that server. To continue \
+             with the data of the primary instead, synchronize that server, which deletes its \
+             keys.";
         LostData = "lost_data",
             "A primary has returned with less data, and no other server had it. The problem ends after an hour.",
             "Keys are missing, or have older values.",
@@ -131,7 +136,8 @@ kinds! {
             "Nothing yet. Then it would evict keys or refuse writes.",
             "Send the CONFIG SET that the problem names, and change the file of the server, too.";
         FailingDisk = "failing_disk",
-            "A replica cannot write to its disk.",
+            "A replica cannot write to its disk, or a server has failed to rewrite its \
+             append-only file.",
             "Nothing yet. It may abort, or refuse writes as a primary.",
             "Repair the disk or free some space. The log of the server has the reason.";
         DifferentSettings = "different_settings",
@@ -157,7 +163,8 @@ kinds! {
         FastSync = "fast_sync",
             "A primary sends its snapshot to replicas without a delay.",
             "Nothing yet. If it restarts empty, its replicas delete their keys before the dashboard can prevent that.",
-            "Set `repl-diskless-sync yes` and `repl-diskless-sync-delay 5` on all servers of the group.";
+            "Set `repl-diskless-sync yes`, `repl-diskless-sync-delay 5` and \
+             `repl-diskless-sync-max-replicas 0` on all servers of the group.";
         OldSnapshot = "old_snapshot",
             "A primary without persistence writes a snapshot file for each backup, move and new replica.",
             "Nothing yet. After a restart it loads that file, so deleted keys and old values return.",

@@ -1,14 +1,15 @@
 //! Stores the lineage of each group, and compares the groups with the last answers of their servers.
 //!
 //! Bounds: one node per group, which only changes when a role, a process or a replication id does, or an append-only
-//! file has been rewritten or has grown much. With durable writes, files that grow unevenly change it once per second.
+//! file has been rewritten or has grown much. Files that grow unevenly can change it once per second.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use config::FailoverMode;
 use coordinator::CoordinatorError;
-use coordinator::codis3::{ActionState, Group};
+use coordinator::codis3::{ActionState, Group, PromotingState};
+use routing::durability::DurabilityMode;
 use slog::warn;
 use tokio::sync::Mutex;
 
@@ -17,9 +18,12 @@ use crate::clients::store::Document;
 use crate::control::Control;
 use crate::error::{DashboardError, Result};
 use crate::events::now;
-use crate::product::{Comparison, Lineage, Mandate, Product, Scene, Sight, compare};
+use crate::product::{Comparison, Lineage, Mandate, PARKED, Product, Scene, Sight, compare};
 
-/// See the module.
+/// A run id that no process has.
+const NO_PROCESS: &str = "none";
+
+/// The lineages of all groups.
 #[derive(Default)]
 pub(crate) struct Histories {
     /// As they are stored.
@@ -85,6 +89,7 @@ pub(crate) fn compare_groups(
                 maintained: &maintained,
                 is_migrating: migrating.contains(&group.id),
                 is_guarded: is_guarded(control, product),
+                is_strict: product.durability().mode == DurabilityMode::Strict,
                 mandate: &mandate(group)?,
                 now: now(),
             };
@@ -152,7 +157,7 @@ fn event(before: &Lineage, after: &Lineage) -> Option<String> {
     let is_rough = after
         .servers
         .values()
-        .any(|one| one.covered_file.as_ref().is_some_and(|file| file.is_rough));
+        .any(|one| one.covered_file.as_ref().is_some_and(|file| file.has_deletions));
     let doubt = if is_rough {
         ". Expired keys hide the exact size of its file, so it is unknown whether it has its last writes: only replicas with the same number of keys follow by themselves"
     } else {
@@ -164,6 +169,7 @@ fn event(before: &Lineage, after: &Lineage) -> Option<String> {
 /// The run ids of the primaries that proxies have to check, by address: those that a replica would replace.
 pub(crate) fn expected_primaries(control: &Control) -> BTreeMap<String, String> {
     let lineages = control.histories.lineages.borrow();
+    let last = control.servers.last();
     let expected = |group: &Group| {
         let [primary, _, ..] = group.servers.as_slice() else { return None };
         let lineage = lineages.get(&group.id)?;
@@ -171,7 +177,12 @@ pub(crate) fn expected_primaries(control: &Control) -> BTreeMap<String, String> 
             Some(heir) if heir.addr == primary.addr => &heir.run_id,
             _ => (lineage.primary == primary.addr).then_some(&lineage.run_id)?,
         };
-        (!run_id.is_empty()).then(|| (primary.addr.clone(), run_id.clone()))
+        // INVARIANT W-4: it would refuse writes until it has got its role.
+        let state = last.get(&primary.addr).and_then(|answer| answer.state.as_ref());
+        let is_parked = state.is_some_and(|state| state.follows(PARKED))
+            && group.promoting.state == PromotingState::Nothing;
+        let expected = if is_parked { NO_PROCESS } else { run_id };
+        (!run_id.is_empty()).then(|| (primary.addr.clone(), expected.to_owned()))
     };
     control.read(|product| {
         let is_on = is_guarded(control, product) && control.may_act();

@@ -138,10 +138,18 @@ pub(crate) async fn begin(
             arriving.map(|slot| slot.id).chain(slots_at_risk(product, group)).collect();
         (product.primary(group).map(str::to_owned).unwrap_or_default(), slots)
     });
-    let is_in_sync = extent.is_some()
-        && !lineage.server(addr).lacks_keys
-        && control.read(|it| it.durability().has_member(group, addr, &replica.run_id))
-            == Some(true);
+    let is_member = control.read(|product| {
+        product.durability().has_member(group, addr, &replica.run_id) == Some(true)
+    });
+    let has_all_on_disk = || {
+        let compared = control.comparison(group);
+        compared.is_some_and(|one| one.has_candidate_restarted && one.complete.contains(addr))
+    };
+    let is_in_sync = if is_member {
+        extent.is_some() && !lineage.server(addr).lacks_keys
+    } else {
+        has_all_on_disk()
+    };
     let loss = loss.filter(|_| !is_in_sync);
     let record = FailoverRecord {
         time: now(),

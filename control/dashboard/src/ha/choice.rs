@@ -70,6 +70,7 @@ impl Choice {
             maintained: &BTreeSet::new(),
             is_migrating: false,
             is_guarded: false,
+            is_strict: false,
             mandate: &Mandate { dead_for, ..Mandate::default() },
             now: now(),
         };

@@ -18,7 +18,7 @@ use crate::control::guard::{self, Consent};
 use crate::control::{Control, slots_of};
 use crate::error::{DashboardError, Result};
 use crate::product::fitness::Severity;
-use crate::product::{Product, ProductChange, Refusal, key_count};
+use crate::product::{PARKED, Product, ProductChange, Refusal, key_count};
 
 /// The most servers in a chain of replicas.
 const CHAIN_MAX: usize = 8;
@@ -38,16 +38,26 @@ pub(crate) async fn check(control: &Control, addr: &str) -> Result<()> {
     if let Some(known) = known_as(control, addr).await {
         return Err(Refusal::new(format!("{addr} is the same server as {known}")).into());
     }
-    let is_own = control.read(|product| product.group_of_server(addr).is_some());
-    if !is_own && let Some(peer) = control.servers.other_dashboard(addr).await {
-        let text = format!(
+    if control.read(|product| product.group_of_server(addr).is_none()) {
+        refuse_other_product(control, addr).await?;
+    }
+    Ok(())
+}
+
+async fn refuse_other_product(control: &Control, addr: &str) -> Result<(), Refusal> {
+    match control.servers.other_dashboard(addr).await {
+        Ok(None) => Ok(()),
+        Ok(Some(peer)) => Err(Refusal::new(format!(
             "another dashboard manages {addr}: it is connected from {peer}. Two products would \
              read and delete each other's keys: remove the server from that product, or stop its \
              dashboards and proxies"
-        );
-        return Err(Refusal::new(text).into());
+        ))),
+        Err(error) => {
+            let text = format!("it is unknown whether another dashboard manages {addr} ({error})");
+            control.warn(Some(text)).await;
+            Ok(())
+        }
     }
-    Ok(())
 }
 
 /// Another address by which the product has this server already.
@@ -83,7 +93,8 @@ async fn find_group(control: &Control, addr: &str) -> Result<(String, Vec<String
         if role.primary.is_some() || !role.replicas.is_empty() {
             control.servers.check_port(&current).await.map_err(Refusal::new)?;
         }
-        match role.primary {
+        // INVARIANT W-4: it gets its role as soon as it is the first server of a group.
+        match role.primary.filter(|primary| primary != PARKED) {
             Some(primary) => chain.push(std::mem::replace(&mut current, primary)),
             None if chain.is_empty() => return Ok((current, role.replicas)),
             None => return Ok((current, chain)),

@@ -27,7 +27,7 @@ use crate::clients::servers::NewRole;
 use crate::control::{Control, histories, losses};
 use crate::error::Result;
 use crate::operations::failover::Failover;
-use crate::product::{Cause, Comparison, Product, RoleStep, ServerState};
+use crate::product::{Cause, Comparison, PARKED, Product, RoleStep, ServerState};
 
 /// The answers of this time are compared together.
 const MERGE_TIME: Duration = Duration::from_millis(20);
@@ -179,7 +179,8 @@ impl Roles {
     fn is_due(&self, id: u16, compared: &Comparison, step: &RoleStep) -> bool {
         let addr = match step {
             RoleStep::Park(_) => return false,
-            RoleStep::Follow(addr) | RoleStep::Refill(addr) => addr,
+            RoleStep::Follow(permit) => permit.addr(),
+            RoleStep::Refill(addr) => addr,
             RoleStep::Lead => &compared.lineage.primary,
             RoleStep::Mark(..) => return true,
             RoleStep::TakeOver(_) | RoleStep::Adopt(_) => return self.failover.is_due(id),
@@ -224,8 +225,9 @@ impl Roles {
         match step {
             // See `park`.
             RoleStep::Park(_) => {}
-            RoleStep::Follow(addr) => {
-                note(control, id, self.change(id, addr, NewRole::Replica(&primary)).await);
+            RoleStep::Follow(permit) => {
+                let role = NewRole::Replica(&primary, permit);
+                note(control, id, self.change(id, permit.addr(), role).await);
             }
             RoleStep::Refill(addr) => {
                 requests::refill(control, addr).await?;
@@ -239,6 +241,8 @@ impl Roles {
             }
             RoleStep::Lead => {
                 note(control, id, self.change(id, &primary, NewRole::Primary).await);
+                // Proxies may use it now.
+                control.changed.notify_waiters();
             }
             RoleStep::Mark(addr, state) => return mark(control, id, addr, *state).await,
             RoleStep::TakeOver(addr) => self.failover.replace(id, addr, Cause::Dead),
@@ -287,8 +291,11 @@ impl Roles {
             .iter()
             .any(|one| one.addr == addr && one.action.state == SyncState::Pending);
         let action = match role {
-            NewRole::Replica(primary) if seen.follows(primary) => return None,
-            NewRole::Replica(primary) => format!("{addr} follows the primary {primary}"),
+            NewRole::Replica(primary, _) if seen.follows(primary) => return None,
+            NewRole::Replica(primary, _) => format!("{addr} follows the primary {primary}"),
+            NewRole::Primary if seen.follows(PARKED) => {
+                format!("{addr} was parked, and serves now")
+            }
             NewRole::Primary => format!("{addr} was a replica, and is the primary again"),
             NewRole::Parked => {
                 format!("{addr} has stopped replicating, to keep its {} keys safe", seen.keys)

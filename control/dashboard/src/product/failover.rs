@@ -34,6 +34,8 @@ mod recent;
 mod scene;
 mod silence;
 
+use std::time::Duration;
+
 use coordinator::codis3::{GroupServer, SyncState};
 
 pub(crate) use self::comparison::{Comparison, PrimaryState, ReplicaState, RoleStep};
@@ -41,9 +43,13 @@ pub use self::decide::choice::Candidate;
 pub(crate) use self::heir::Succession;
 pub use self::lineage::RestartLoss;
 pub(crate) use self::lineage::{Heir, Lineage, Standing, is_clearly_more};
+pub(crate) use self::order::Permit;
 pub(crate) use self::recent::{Loss, Recents};
 pub(crate) use self::scene::{Mandate, Scene, Sight};
 pub use self::silence::Silence;
+
+/// For how long a restarted server waits for a silent one, if it can serve without it.
+const RETURN_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Compares a group with what its servers report. `None`: it has no server.
 pub(crate) fn compare<'a>(scene: &'a Scene<'a>, stored: &Lineage) -> Option<Comparison> {

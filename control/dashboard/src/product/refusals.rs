@@ -45,6 +45,11 @@ impl Software {
         self.redis >= Some((7, 0))
     }
 
+    /// Whether its append-only file has a base and further parts.
+    pub(crate) fn has_files_in_parts(&self) -> bool {
+        self.redis >= Some((7, 0))
+    }
+
     pub(crate) fn modules(&self) -> impl Iterator<Item = &str> {
         self.modules.keys().map(String::as_str)
     }

@@ -7,6 +7,7 @@ use net::probe::ListedReplica;
 use routing::durability::REFUSALS_FIELD;
 use serde::{Deserialize, Serialize};
 
+use super::persistence::Persistence;
 use super::profile::Profile;
 use super::refusals::{ModuleErrors, Software, module_errors};
 
@@ -32,12 +33,11 @@ pub(crate) const PORT_MISMATCH_FIELD: &str = "keyway_port_mismatch";
 pub(crate) const PARKED: &str = "127.0.0.1:0";
 
 /// What dashboards, proxies, replicas, monitoring and subscribers send to a server. None of it changes a key.
-const HARMLESS_COMMANDS: &str = "acl auth client command config dbsize ft._list get hello info latency ping psubscribe psync publish pubsub \
-    readonly replconf replicaof role script select slaveof slowlog spublish ssubscribe subscribe time wait";
+const HARMLESS_COMMANDS: &str = "acl auth client cluster command config dbsize echo exists ft._list get hello info keys lastsave latency \
+    memory module ping psubscribe psync pttl publish pubsub readonly replconf replicaof role scan script select slaveof slowlog \
+    spublish ssubscribe subscribe time ttl type wait";
 const CHILD_FIELDS: [&str; 3] =
     ["rdb_bgsave_in_progress", "aof_rewrite_in_progress", "module_fork_in_progress"];
-/// It has about 90 bytes.
-const EMPTY_SNAPSHOT_BYTES_MAX: u64 = 128;
 /// Old servers report the time since 1970 for a replica that never had a connection.
 const DOWN_SECONDS_MAX: u64 = 1_000_000_000;
 
@@ -138,6 +138,7 @@ pub(crate) struct ServerState {
     pub(crate) aof_base: Option<u64>,
     /// A rewrite of that file runs or waits.
     pub(crate) is_rewriting: bool,
+    pub(crate) persistence: Persistence,
     /// It has forked, and cannot fork again before that process has ended.
     pub(crate) has_child: bool,
     /// The size of the files that it is loading.
@@ -203,14 +204,13 @@ impl ServerState {
             backlog_from: number("repl_backlog_first_byte_offset")
                 .and_then(|first| first.checked_sub(1)),
             priority: number("slave_priority").unwrap_or(100),
-            possible_writes: info
-                .contains_key("total_commands_processed")
-                .then(|| possible_writes(info)),
+            possible_writes: possible_writes(info),
             aof_bytes: number("aof_current_size")
                 .filter(|_| is("aof_enabled", "1"))
                 .map(|bytes| bytes.saturating_add(number("aof_buffer_length").unwrap_or(0))),
             aof_base: number("aof_base_size"),
             is_rewriting: is("aof_rewrite_in_progress", "1") || is("aof_rewrite_scheduled", "1"),
+            persistence: Persistence::of(info),
             has_child: CHILD_FIELDS.into_iter().any(|name| is(name, "1")),
             loading_bytes: number("loading_total_bytes").filter(|_| is("loading", "1")),
             format: SnapshotFormat::of(info),
@@ -228,13 +228,9 @@ impl ServerState {
         }
     }
 
-    /// A size of its append-only file, as a process with this earlier `aof_base` has counted it. A process that starts
-    /// without files writes an empty snapshot, and only the next one counts that.
-    pub(crate) fn comparable_bytes(&self, bytes: u64, earlier_base: Option<u64>) -> u64 {
-        let uncounted = self
-            .aof_base
-            .filter(|base| earlier_base == Some(0) && *base <= EMPTY_SNAPSHOT_BYTES_MAX);
-        bytes.saturating_sub(uncounted.unwrap_or(0))
+    /// The keys that it has loaded, if it has executed no write since.
+    pub(crate) fn loaded_keys(&self) -> u64 {
+        self.keys.saturating_add(self.expired_keys)
     }
 
     /// Whether it is a replica of this address.
@@ -294,13 +290,30 @@ fn replicas(info: &ServerInfo) -> Vec<(String, bool)> {
         .collect()
 }
 
-fn possible_writes(info: &ServerInfo) -> u64 {
+fn possible_writes(info: &ServerInfo) -> Option<u64> {
+    info.get("total_commands_processed")?;
+    if is_parked_since_start(info) {
+        return Some(0);
+    }
     let calls = |(name, value): (&String, &String)| {
         let command = name.strip_prefix("cmdstat_")?.split('|').next()?;
         let calls = value.strip_prefix("calls=")?.split(',').next()?.parse().ok()?;
         HARMLESS_COMMANDS.split(' ').all(|one| !one.eq_ignore_ascii_case(command)).then_some(calls)
     };
-    info.iter().filter_map(calls).fold(0, u64::saturating_add)
+    Some(info.iter().filter_map(calls).fold(0, u64::saturating_add))
+}
+
+/// Such a process has refused all writes.
+fn is_parked_since_start(info: &ServerInfo) -> bool {
+    let has_succeeded = |line: &String| {
+        let field = |name| line.split(',').find_map(|field| field.strip_prefix(name));
+        field("calls=") != field("failed_calls=")
+    };
+    let mut changes =
+        ["cmdstat_slaveof", "cmdstat_replicaof"].into_iter().filter_map(|name| info.get(name));
+    followed(info).as_deref() == Some(PARKED)
+        && info.get("slave_read_only").is_some_and(|value| value == "1")
+        && !changes.any(has_succeeded)
 }
 
 /// INFO has IPv6 addresses without brackets.
@@ -332,6 +345,21 @@ mod tests {
             state("role:slave master_host:::1 master_port:7 slave0:ip=::1,port=8,state=online");
         assert!(state.follows("[::1]:7"));
         assert_eq!(state.replicas, [("[::1]:8".to_owned(), true)]);
+    }
+
+    #[test]
+    fn no_command_has_changed_a_process_that_is_parked_since_its_start() {
+        let parked = "total_commands_processed:9 role:slave master_host:127.0.0.1 master_port:0 \
+                      slave_read_only:1 cmdstat_hgetall:calls=3";
+        for (more, writes) in [
+            ("", 0),
+            ("cmdstat_slaveof:calls=1,failed_calls=1", 0),
+            ("cmdstat_slaveof:calls=2,failed_calls=1", 3),
+            ("slave_read_only:0", 3),
+            ("master_port:1", 3),
+        ] {
+            assert_eq!(state(&format!("{parked} {more}")).possible_writes, Some(writes), "{more}");
+        }
     }
 
     #[test]

@@ -6,10 +6,10 @@ use integration::redis_server::RedisOptions;
 use integration::{DEADLINE, KeywayProxy, RedisServer, wait_until};
 use serde_json::{Value, json};
 
-use super::scene::Scene;
+use super::scene::{Scene, ask};
 
 /// Cuts about twenty commands from the append-only file of a stopped server.
-fn shorten_file(server: &RedisServer) {
+pub(super) fn shorten_file(server: &RedisServer) {
     let paths = fs::read_dir(server.dir().join("appendonlydir"))
         .unwrap()
         .map(|entry| entry.unwrap().path());
@@ -74,74 +74,68 @@ fn a_member_that_has_kept_running_is_advised_if_it_cannot_take_over_by_itself() 
 }
 
 #[test]
-fn with_uneven_files_the_latest_writes_serve_and_the_other_file_is_kept() {
-    let mut scene = start("on");
-    let keys = Vec::from_iter((0..20).map(|number| format!("{{x}}{number}")));
-    assert_eq!(scene.ask(&format!("MSET {} 1", keys.join(" 1 "))), "+OK");
+fn with_uneven_files_the_primary_serves_and_the_other_file_is_kept() {
+    let server = || server().option("appendfsync", "no");
+    let mut scene = Scene::of_servers("on", "10m", KeywayProxy::options(), [server(), server()]);
     // Only the file of the primary gets MULTI and EXEC, so it grows twice as fast.
-    let count = |times: usize| {
+    let count = |scene: &Scene, times: usize| {
         let lines = vec!["MULTI;PUBLISH {x}news 1;INCR {x}count;EXEC"; times];
         scene.send(&lines.join(";")).read_replies(4 * times)
     };
-    assert!(count(1000).ends_with(b":1000\r\n"));
-    for server in &scene.servers[..2] {
-        wait_until("the leader has stored how the file has grown", DEADLINE, || {
-            let info = server.client().text(&["INFO", "persistence"]);
-            let size =
-                info.lines().find_map(|line| line.strip_prefix("aof_current_size:")).unwrap();
-            let store = scene.dir.path().join("keyway/codis-demo.dashboard/keyway.tree");
-            let mark = format!(r#"\"bytes\":{size},"#);
-            fs::read_to_string(store).unwrap().contains(&mark).then_some(()).ok_or(mark)
-        });
-    }
-    assert!(count(100).ends_with(b":1100\r\n"));
-    assert_eq!(scene.ask(&format!("DEL {}", keys.join(" "))), ":20");
-    cut_power(&mut scene, 0);
-    assert_eq!(scene.ask("INCR {x}count"), ":1101");
-    // The shortened file has more keys, but must not be recommended.
+    assert!(count(&scene, 1000).ends_with(b":1000\r\n"));
+    wait_until("the leader has stored that the files are uneven", DEADLINE, || {
+        let store = scene.dir.path().join("keyway/codis-demo.dashboard/keyway.tree");
+        let mark = r#"\"has_uneven_files\":true"#;
+        fs::read_to_string(store).unwrap().contains(mark).then_some(()).ok_or(mark)
+    });
+    scene.dashboard.freeze();
+    assert!(count(&scene, 100).ends_with(b":1100\r\n"));
+    scene.servers[..2].iter_mut().for_each(RedisServer::kill);
+    scene.dashboard.thaw();
+    // It is still the one that has grown more.
+    shorten_file(&scene.servers[0]);
+    scene.servers[..2].iter_mut().for_each(|stopped| stopped.restart_with(|_| server().parked()));
     scene.wait_problem("lacks. Save what you need");
+    assert_eq!(ask(scene.servers[1].client(), "GET {x}count"), "$4\r\n1100");
+    let product = scene.dashboard.product().unwrap().to_string();
+    assert!(!product.contains("Remedy: `keyway admin group synchronize"), "{product}");
 }
 
 #[test]
 fn files_without_an_order_get_no_remedy_that_may_lose_writes() {
-    let mut scene = start("on");
-    let keys = Vec::from_iter((0..100).map(|number| format!("{{x}}{number}")));
-    assert_eq!(scene.ask(&format!("MSET {} 1", keys.join(" 1 "))), "+OK");
-    // Each of these commands is longer than what a file loses at once.
-    assert_eq!(scene.ask(&format!("DEL {{x}}0 {{x}}{}", "n".repeat(600))), ":1");
-    assert_eq!(scene.ask(&format!("MSET {{x}}a 1 {{x}}b {}", "n".repeat(600))), "+OK");
-    let count = scene.servers[0].client().text(&["INFO", "keyspace"]);
-    scene.wait("the leader has seen the last write", |product| {
-        count.contains(&format!("keys={},", product["groups"][0]["servers"][0]["keys"]))
-    });
+    let server = || server().option("appendfsync", "no");
+    let options = KeywayProxy::options();
+    let mut scene = Scene::of_servers("strict", "10m", options, [server(), server()]);
+    scene.dashboard.kill();
+    // No dashboard sees these rewrites.
+    for stopped in &mut scene.servers[..2] {
+        rewrite_file(stopped);
+    }
     scene.servers[..2].iter_mut().for_each(RedisServer::kill);
-    // The primary loses only the last write. The replica has one key more, and its file cannot be compared after a rewrite.
-    shorten_file(&scene.servers[0]);
-    let replica = &mut scene.servers[1];
-    (0..2).for_each(|_| shorten_file(replica));
-    replica.restart_with(|_| server());
-    wait_until("it has loaded its file, and begins the rewrite", DEADLINE, || {
-        let reply = replica.client().text(&["BGREWRITEAOF"]);
-        reply.contains("rewriting started").then_some(()).ok_or(reply)
-    });
-    wait_until("the file is rewritten", DEADLINE, || {
-        let info = replica.client().text(&["INFO", "persistence"]);
-        info.contains("aof_rewrite_in_progress:0").then_some(()).ok_or(info)
-    });
-    replica.restart_with(|_| server());
-    let run_id = replica.info("server", "run_id").unwrap();
-    scene.wait("the leader has seen the last process", |product| {
-        product["groups"][0]["servers"][1]["run_id"] == run_id
-    });
-    scene.servers[0].restart_with(|_| server());
+    scene.servers[..2].iter_mut().for_each(|stopped| stopped.restart_with(|_| server().parked()));
+    scene.restart_dashboard();
     let product = scene.wait("the order is unknown", |product| {
         product["problems"].to_string().contains("Compare the ends of their append-only files")
     });
-    assert!(!product["details"].to_string().contains("keyway admin promote"), "{product}");
+    let mut problems = product["details"].as_array().unwrap().iter();
+    let problem = problems.find(|problem| problem["kind"] == "lost_primary").unwrap();
+    assert!(problem["remedy"].is_null() && problem["choices"][1].is_object(), "{problem}");
+    assert!(scene.ask("GET {x}old").starts_with('-'));
     let order = json!({"order": "synchronize", "addr": scene.servers[1].addr()});
     scene.dashboard.confirm(&order).unwrap();
     scene.wait_in_sync(1);
-    assert_eq!(scene.served("EXISTS {x}0 {x}1"), ":1");
+    assert_eq!(scene.served("GET {x}old"), "$1\r\n1");
+}
+
+fn rewrite_file(server: &RedisServer) {
+    wait_until("the rewrite begins", DEADLINE, || {
+        let reply = server.client().text(&["BGREWRITEAOF"]);
+        reply.contains("rewriting started").then_some(()).ok_or(reply)
+    });
+    wait_until("the file is rewritten", DEADLINE, || {
+        let info = server.client().text(&["INFO", "persistence"]);
+        info.contains("aof_rewrite_in_progress:0").then_some(()).ok_or(info)
+    });
 }
 
 #[test]

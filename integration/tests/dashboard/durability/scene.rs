@@ -100,6 +100,12 @@ impl Scene {
         scene
     }
 
+    /// The new process only knows what is stored.
+    pub(super) fn restart_dashboard(&mut self) {
+        self.dashboard.kill();
+        self.dashboard = KeywayDashboard::with_failover(self.dir.path(), None, &[]);
+    }
+
     pub(super) fn ask(&self, line: &str) -> String {
         ask(self.proxy.client(), line)
     }

@@ -51,7 +51,8 @@ fn lose_both(group: &mut Group<'_>) {
     group.servers[0].kill();
     group.restart_empty(1);
     let_pass(FAILOVER_TIME);
-    let report = group.wait("there is a remedy", |report| report.remedy().is_some());
+    group.wait_choice(&group.promotion(1));
+    let report = group.report();
     assert_eq!(report.servers[0]["addr"], group.addr(0), "an empty server does not take over");
     let question = group.expect_question(&group.promotion(1));
     assert!(question.contains("empty group"), "{question}");
@@ -83,7 +84,7 @@ fn replica_is_far_behind(group: &mut Group<'_>) {
     group.gates[0].cut();
     group.servers[0].kill();
     let_pass(FAILOVER_TIME);
-    assert_eq!(group.wait_remedy(), group.promotion(1));
+    group.wait_choice(&group.promotion(1));
     assert_eq!(group.report().servers[0]["addr"], group.addr(0));
     group.confirm(&group.promotion(1));
     group.wait_primary(1);
@@ -115,8 +116,7 @@ fn only_the_replica_restarts(group: &mut Group<'_>) {
     group.restart_following(1, group.addrs[0]);
     let (promotion, replica) = (group.promotion(1), group.addr(1));
     let report = group.wait("the replica is the primary, or a problem names it", |report| {
-        report.servers[0]["addr"] == replica
-            || report.remedy_for("dead_primary") == Some(&promotion)
+        report.servers[0]["addr"] == replica || report.choices().contains(&promotion)
     });
     if report.servers[0]["addr"] != replica {
         group.confirm(&promotion);

@@ -69,6 +69,13 @@ impl Report {
         Some(&problem["remedy"]["order"]).filter(|order| !order.is_null())
     }
 
+    /// The orders of the first problem without a remedy, each of which may lose writes.
+    pub(crate) fn choices(&self) -> Vec<Value> {
+        let mut all = self.problems.iter().filter_map(|one| one["choices"].as_array());
+        let choices = all.find(|choices| !choices.is_empty());
+        choices.into_iter().flatten().map(|choice| choice["order"].clone()).collect()
+    }
+
     /// The first order that a problem names.
     pub(crate) fn remedy(&self) -> Option<&Value> {
         self.problems.iter().map(|one| &one["remedy"]["order"]).find(|order| !order.is_null())
@@ -174,6 +181,11 @@ impl<'a> Group<'a> {
     pub(crate) fn wait_remedy(&self) -> Value {
         let report = self.wait("a problem has a remedy", |report| report.remedy().is_some());
         report.remedy().cloned().unwrap_or_default()
+    }
+
+    /// Waits until a problem offers this order as its first choice.
+    pub(crate) fn wait_choice(&self, order: &Value) {
+        self.wait("a problem offers the order", |report| report.choices().first() == Some(order));
     }
 
     /// The events that name a server of this group.

@@ -110,9 +110,14 @@ impl Scene<'_> {
         });
     }
 
-    /// In each group, only one server keeps its whole file: in that of the round, a replica.
+    /// In each group, only one server keeps its whole file: in that of the round, a replica. With `appendfsync always`, all
+    /// keep just what they have synchronized.
     pub(super) fn cut_all_power(&mut self) {
         let servers = Vec::from_iter(0..self.site.servers.len());
+        if self.site.rows.has("persistence=aof-always") {
+            return self
+                .shorten_files(&servers, |scene| scene.switch_off(&Vec::from_iter(0..MACHINES)));
+        }
         let mut whole = Vec::from_iter(
             servers.chunks(self.site.group_size()).map(|group| *self.random.pick(group)),
         );
@@ -127,11 +132,15 @@ impl Scene<'_> {
         let_pass(REQUEST_TIME);
         fail(self);
         for (at, (old_path, old_size)) in servers.iter().zip(flushed) {
+            self.harms.push((Victim::Server(*at), Harm::LostData));
+            if self.site.rows.has("persistence=aof-always") {
+                self.site.servers[*at].lose_power();
+                continue;
+            }
             let (path, size) = current_file(self.site, *at);
             let kept = size.midpoint(if path == old_path { old_size } else { 0 });
             fs::File::options().write(true).open(path).unwrap().set_len(kept).unwrap();
             self.site.note(&format!("the file of server {at} has lost {} bytes", size - kept));
-            self.harms.push((Victim::Server(*at), Harm::LostData));
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use net::ClientError;
 use net::client::within;
 use tokio::time::{Instant, sleep};
 
@@ -27,16 +28,17 @@ pub fn dashboard_among(clients: &[u8]) -> Option<String> {
 }
 
 impl Servers {
-    /// The address of a dashboard that keeps watching a server outside of this product. `None` also if the server does not tell.
-    pub(crate) async fn other_dashboard(&self, addr: &str) -> Option<String> {
+    /// The address of a dashboard that keeps watching a server outside of this product. The error is why the server does not tell.
+    pub(crate) async fn other_dashboard(&self, addr: &str) -> Result<Option<String>, ClientError> {
         let end = Instant::now() + PATIENCE;
         loop {
             // The further connections of this dashboard would count, too.
             self.contact(addr, |contact| contact.idle.truncate(1));
-            let list = self.talk(addr, async |client| client.request(&[b"CLIENT", b"LIST"]).await);
-            let peer = dashboard_among(within(ANSWER_TIMEOUT, list).await.ok()?.as_bytes()?)?;
-            if Instant::now() >= end {
-                return Some(peer);
+            let list = self.talk(addr, async |client| client.execute(&[b"CLIENT", b"LIST"]).await);
+            let list = within(ANSWER_TIMEOUT, list).await?;
+            let peer = dashboard_among(list.as_bytes().unwrap_or_default());
+            if peer.is_none() || Instant::now() >= end {
+                return Ok(peer);
             }
             sleep(PAUSE).await;
         }

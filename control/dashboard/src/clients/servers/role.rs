@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::settings::setting;
 use super::{ANSWER_TIMEOUT, REPLY_BYTES_MAX, Servers};
+use crate::product::failover::Permit;
 use crate::product::profile::{Disk, IGNORES_DISK};
 use crate::product::{PARKED, ServerState};
 
@@ -28,8 +29,8 @@ const KILL_REPLICAS: [&[u8]; 4] = [b"CLIENT", b"KILL", b"TYPE", b"slave"];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NewRole<'a> {
     Primary,
-    /// A replica of this address.
-    Replica(&'a str),
+    /// A replica of this address, whose data replaces its own (INVARIANT W-3).
+    Replica(&'a str, &'a Permit),
     /// A replica without a primary. It is not saved in the configuration file.
     Parked,
 }
@@ -43,6 +44,7 @@ impl Servers {
         role: NewRole<'_>,
         is_expected: impl Fn(&ServerState) -> bool,
     ) -> Result<Option<String>, String> {
+        debug_assert!(!matches!(role, NewRole::Replica(_, permit) if permit.addr() != addr), "W-3");
         let changing = self.contact(addr, |contact| Arc::clone(&contact.changing));
         let _changing = changing.lock().await;
         let changed = async {
@@ -77,7 +79,7 @@ impl Servers {
     ) -> Result<Option<String>, ClientError> {
         let primary = match role {
             NewRole::Primary => None,
-            NewRole::Replica(primary) => Some(primary),
+            NewRole::Replica(primary, _) => Some(primary),
             NewRole::Parked => Some(PARKED),
         };
         let place = primary.map(routing::host_and_port);
@@ -89,7 +91,7 @@ impl Servers {
         if primary.is_some_and(|primary| before.follows(primary)) {
             return Ok(None);
         }
-        if matches!(role, NewRole::Replica(_)) && before.profile.disk == Disk::Fatal {
+        if matches!(role, NewRole::Replica(..)) && before.profile.disk == Disk::Fatal {
             // It would abort at the first write of its primary.
             client.request(&[b"CONFIG", b"SET", IGNORES_DISK.as_bytes(), b"yes"]).await?;
         }

@@ -3,6 +3,7 @@
 use net::{ClientError, RedisClient};
 use resp::value::Value;
 
+use crate::product::persistence::{FSYNC_ALWAYS, FSYNC_EXCEPTIONS, FSYNC_FIELD};
 use crate::product::profile::DISKLESS_FIELD;
 use crate::product::profile::{
     COMPARED_SETTINGS, DISK_SETTINGS, INDEXES_FIELD, SENTINELS_FIELD, has_channels, has_disk_error,
@@ -24,7 +25,12 @@ pub(super) async fn read_settings(
     let mut fields = sentinels_and_indexes(client, info).await?;
     let Some(limit) = setting(client, "maxmemory").await? else { return Ok(fields) };
     let disk_settings = DISK_SETTINGS.into_iter().filter(|_| has_disk_error(info));
-    for name in COMPARED_SETTINGS.into_iter().chain(disk_settings) {
+    let fsync = setting(client, FSYNC_FIELD).await?;
+    let fsync_settings: &[&str] =
+        if fsync.as_deref() == Some(FSYNC_ALWAYS) { &FSYNC_EXCEPTIONS } else { &[] };
+    for name in
+        COMPARED_SETTINGS.into_iter().chain(disk_settings).chain(fsync_settings.iter().copied())
+    {
         fields.extend(setting(client, name).await?.map(|value| (name.to_owned(), value)));
     }
     let diskless = setting(client, DISKLESS_FIELD).await?;
@@ -42,6 +48,7 @@ pub(super) async fn read_settings(
         (MIN_REPLICAS_FIELD, min_replicas),
         (SYNC_DELAY_FIELD, delay),
         (DISKLESS_FIELD, diskless),
+        (FSYNC_FIELD, fsync),
         (IGNORES_LIMIT_FIELD, ignores_limit),
         ("maxmemory", Some(limit)),
     ];

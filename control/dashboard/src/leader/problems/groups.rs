@@ -2,6 +2,7 @@
 
 mod refusals;
 mod replicas;
+mod restarts;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::operations::roles::Roles;
 use crate::order::Order;
 use crate::problem::{Problem, Remedy};
 use crate::product::fitness::{Demands, Role, Server, flaws};
-use crate::product::{Comparison, PrimaryState, ServerState, Sight, is_clearly_more, slot_set};
+use crate::product::{Comparison, PARKED, PrimaryState, ServerState, Sight, slot_set};
 
 /// For how long a loss is a problem. Afterwards, the event log and the metrics have it.
 const LOSS_SECONDS: u64 = 3600;
@@ -149,6 +150,9 @@ impl GroupFacts<'_> {
                 .or_else(|| self.nearly_full_primary())
                 .or_else(|| self.unchecked_primary())?,
             PrimaryState::Silent => self.blocked_primary().unwrap_or_else(|| self.silent_primary()),
+            PrimaryState::Demoted(None) if self.state(addr)?.follows(PARKED) => {
+                self.parked_primary()
+            }
             PrimaryState::Demoted(other) => {
                 let followed = self.state(addr)?.link.as_ref().map(|link| &link.primary)?;
                 let text = format!(
@@ -171,82 +175,9 @@ impl GroupFacts<'_> {
                 }
             }
             PrimaryState::Undecided if self.compared.lineage.run_id.is_empty() => return None,
-            PrimaryState::Undecided => {
-                let text = format!(
-                    "the primary {addr} has restarted: the dashboard waits some seconds for a replica that may have more data"
-                );
-                Problem::new(ProblemKind::RestartedPrimary, text)
-            }
+            PrimaryState::Undecided => self.waiting_primary(),
             PrimaryState::Lost => self.lost_primary(self.successor()?, &why),
         })
-    }
-
-    /// A primary that lacks data of the server `best`.
-    fn lost_primary(&self, best: &str, why: &str) -> Problem {
-        let addr = self.addr();
-        if self.compared.latest.is_some() {
-            let text = format!(
-                "all servers have restarted, and {best} has later writes than the primary {addr}{why}"
-            );
-            return Problem::new(ProblemKind::LostPrimary, text).with_remedy(self.promotion(best));
-        }
-        let has_file = self.state(addr).is_some_and(|state| state.aof_bytes.is_some());
-        // A file loses its end in a power failure, and may have more keys for that reason.
-        if has_file && self.keys(addr) >= self.keys(best) && self.compared.complete.contains(best) {
-            let text = format!(
-                "the primary {addr} has restarted from its append-only file, which may lack the latest writes. {best} has all \
-                 acknowledged writes{why}"
-            );
-            return Problem::new(ProblemKind::LostPrimary, text).with_remedy(self.promotion(best));
-        }
-        // A few more keys may be those that the last writes have deleted.
-        let is_unknown = has_file
-            && !self.compared.extents.contains_key(best)
-            && !is_clearly_more(self.keys(best), self.keys(addr));
-        if is_unknown && self.compared.unordered.contains(best) {
-            return self.unordered_files(best);
-        }
-        if has_file && self.keys(addr) >= self.keys(best) {
-            return self.uncertain_primary(best);
-        }
-        let verdict = match is_unknown {
-            true => "has restarted, and it is unknown which file has the latest writes",
-            false => "has returned without all its data",
-        };
-        let text = format!(
-            "the primary {addr} {verdict}: it has {} keys, and {best} has {}{why}. Promote {best}, \
-             or synchronize it to continue with the data of the primary",
-            self.keys(addr),
-            self.keys(best)
-        );
-        let problem = Problem::new(ProblemKind::LostPrimary, text);
-        match !self.compared.current.contains(best)
-            && is_clearly_more(self.keys(addr), self.keys(best))
-        {
-            true => problem.with_remedy(synchronization(best)),
-            false => self.with_successor(problem),
-        }
-    }
-
-    /// It has no remedy: either choice may lose durable writes, and only the files show which.
-    fn unordered_files(&self, best: &str) -> Problem {
-        let text = format!(
-            "all servers have restarted, and it is unknown whether the primary {} or {best} has the latest writes. Compare the ends of \
-             their append-only files. If that of {best} goes further, promote it. Otherwise synchronize it",
-            self.addr()
-        );
-        Problem::new(ProblemKind::LostPrimary, text)
-    }
-
-    /// A primary with an append-only file that may be complete.
-    fn uncertain_primary(&self, best: &str) -> Problem {
-        let (addr, keys) = (self.addr(), self.keys(self.addr()));
-        let text = format!(
-            "the primary {addr} has restarted with {keys} keys from its append-only file, which may lack writes that {best} \
-             ({} keys) has. If it is the file that it had before, synchronize {best}. Otherwise promote it",
-            self.keys(best)
-        );
-        Problem::new(ProblemKind::LostPrimary, text).with_remedy(synchronization(best))
     }
 
     /// A primary that does not answer this dashboard, and is not dead.
@@ -312,15 +243,19 @@ impl GroupFacts<'_> {
         {
             return problem;
         }
+        if let Some(best) = self.compared.lossless_successor() {
+            return problem.with_remedy(self.promotion(best));
+        }
         if let Some(best) = self.successor() {
-            if self.compared.candidate.is_err() && self.state(self.addr()).is_none() {
+            if self.state(self.addr()).is_none() {
                 problem.text = format!(
-                    "{}. Start it again with its data. If that is lost, {best} has {} keys",
+                    "{}. Start it again with its data. If that is lost, {best} has {} keys, but may \
+                     lack writes",
                     problem.text,
                     self.keys(best)
                 );
             }
-            return problem.with_remedy(self.promotion(best));
+            return problem.with_choices([self.promotion(best)]);
         }
         if !self.group.servers.iter().all(|one| self.has_failed_long(&one.addr)) {
             problem.text += ". Start it again";
@@ -334,11 +269,11 @@ impl GroupFacts<'_> {
             "{}. Start it again. If its data is lost, group {spare} can serve the slots, without their keys",
             problem.text
         );
-        problem.with_remedy(Remedy {
+        problem.with_choices([Remedy {
             label: "Give up its keys".to_owned(),
             command: format!("assign --slots {} --to {spare}", slot_set(self.slots)),
             order: Order::Assign { slots: self.slots.iter().map(|slot| (*slot, spare)).collect() },
-        })
+        }])
     }
 
     /// Without `--force`, so that the command first shows what it would lose.

@@ -117,6 +117,8 @@ impl Watch {
             is_migrating: false,
             // Without a leader, proxies soon stop checking the primary.
             is_guarded: false,
+            // Replicas are parked in either mode.
+            is_strict: false,
             mandate: &Mandate::default(),
             now: now(),
         };

@@ -193,7 +193,7 @@ async fn keep_primary(control: &Control, look: &Look, consent: Consent) -> Resul
         guard::require(
             consent,
             format!(
-                "the primary {addr} has lost data and has {} keys. As its replica, {copies}",
+                "the primary {addr} has {} keys, and may lack writes. As its replica, {copies}",
                 state.keys
             ),
         )?;

@@ -7,7 +7,7 @@ use coordinator::codis3::SyncState;
 use super::decide::choice::Candidate;
 use super::lineage::{Extent, Lineage};
 use super::obstacle::Obstacle;
-use super::order::latest::Latest;
+use super::order::{Permit, Proof};
 
 /// The state of a primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub(crate) enum PrimaryState {
     Demoted(Option<String>),
     /// It has restarted, and its data cannot be compared yet.
     Undecided,
-    /// It lacks data that another server has.
+    /// It lacks data that another server has, or only an operator can tell.
     Lost,
 }
 
@@ -67,7 +67,7 @@ pub(crate) enum RoleStep {
     /// This replica stops following, and keeps its data.
     Park(String),
     /// This server follows the primary.
-    Follow(String),
+    Follow(Permit),
     /// This replica gets a snapshot of the primary, although it could continue.
     Refill(String),
     /// The primary stops being a replica.
@@ -92,16 +92,20 @@ pub(crate) struct Comparison {
     pub(crate) extents: BTreeMap<String, Extent>,
     /// The servers that were not behind when the primary was last seen.
     pub(crate) current: BTreeSet<String>,
-    /// The members of the in-sync set that have kept running, so they have all acknowledged writes.
+    /// The members of the in-sync set that have all acknowledged writes: they have kept running, or had each on their disks.
     pub(crate) complete: BTreeSet<String>,
+    /// For each replica, the servers whose writes it has, and why.
+    pub(crate) proofs: BTreeMap<String, BTreeMap<String, Proof>>,
     /// The server that has most of the keys which the serving primary has lost.
     pub(crate) rescuer: Option<String>,
     /// The replica that takes over, or why none does.
     pub(crate) candidate: Result<Candidate, String>,
-    /// Set if all members of the in-sync set have restarted, and the candidate has the latest writes.
-    pub(crate) latest: Option<Latest>,
-    /// After such a restart, the members of which it is unknown whether their writes end before those of the primary.
-    pub(crate) unordered: BTreeSet<String>,
+    /// The candidate has restarted, and was chosen for its file or snapshot.
+    pub(crate) has_candidate_restarted: bool,
+    /// The promotion of the candidate hides no acknowledged write that another server is known to have (INVARIANT W-3).
+    pub(crate) is_candidate_safe: bool,
+    /// The member of the in-sync set for which a restarted primary waits.
+    pub(crate) awaited_member: Option<String>,
     /// Why the candidate does not take over by itself.
     pub(crate) obstacle: Option<Obstacle>,
     /// The process of the primary has ended, and the candidate takes over without the timer.
@@ -112,6 +116,17 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
+    /// The candidate, if its promotion may be printed as the remedy.
+    pub(crate) fn lossless_successor(&self) -> Option<&str> {
+        let candidate = self.candidate.as_ref().ok()?;
+        self.is_candidate_safe.then_some(&candidate.addr)
+    }
+
+    /// Why the replica `own` has the writes of `other`.
+    pub(crate) fn proof(&self, own: &str, other: &str) -> Option<Proof> {
+        self.proofs.get(own)?.get(other).copied()
+    }
+
     /// The servers that answer, but do not have their role.
     pub(crate) fn wrong_roles(&self) -> impl Iterator<Item = &String> {
         let is_wrong = |verdict: &ReplicaState| {

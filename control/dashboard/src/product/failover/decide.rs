@@ -12,21 +12,27 @@ mod ended;
 mod snapshot;
 mod steps;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::observe::{Comparing, Observed};
 use super::obstacle::Obstacle;
-use super::{Comparison, PrimaryState, ReplicaState};
+use super::order::Proof;
+use super::{Candidate, Comparison, PrimaryState, ReplicaState};
 
 /// After this time, a primary that has returned without its data may have writes of clients. An operator decides then.
 const IMPOSTOR_SECONDS_MAX: u64 = 60;
 
 pub(super) fn decide(Observed { group, primary, replicas }: Observed<'_>) -> Comparison {
-    let latest = if primary == PrimaryState::Lost { group.latest_member() } else { None };
-    let candidate = match &latest {
-        Some(latest) => Ok(latest.candidate.clone()),
+    let latest = if primary == PrimaryState::Lost { group.latest_copy() } else { None };
+    let candidate = match latest {
+        Some(addr) => {
+            let offset = group.extent(addr).map_or(0, |extent| extent.offset);
+            Ok(Candidate { addr: addr.to_owned(), offset })
+        }
         None => group.choose(&primary),
     };
+    let has_candidate_restarted = latest.is_some()
+        || candidate.as_ref().is_ok_and(|best| group.has_acknowledged_writes_on_disk(&best.addr));
     let obstacle = group.obstacle(&primary);
     let successor = if obstacle.is_none() { candidate.as_ref().ok() } else { None };
     let has_ended = successor.is_some_and(|successor| group.may_replace_early(&primary, successor));
@@ -37,16 +43,25 @@ pub(super) fn decide(Observed { group, primary, replicas }: Observed<'_>) -> Com
     Comparison {
         extents: extents.collect(),
         current: group.servers_where(|addr| group.currency(addr).is_ok()),
-        complete: group.servers_where(|addr| group.is_complete_member(addr)),
-        unordered: group
-            .servers_where(|addr| addr != group.addr && group.is_unordered_member(addr)),
+        complete: group.servers_where(|addr| {
+            group.is_complete_member(addr) || group.has_acknowledged_writes_on_disk(addr)
+        }),
+        proofs: group
+            .answering()
+            .map(|(addr, _)| (addr.to_owned(), group.proofs_of(addr)))
+            .collect(),
+        has_candidate_restarted,
+        is_candidate_safe: match latest {
+            Some(addr) => group.covers_all_with_keys(addr),
+            None => !group.may_have_new_writes(&primary),
+        },
+        awaited_member: group.awaited_member().map(str::to_owned),
         rescuer: group.rescuer(&replicas),
         harmful_sender: group.is_snapshot_harmful(&primary, &steps).then(|| group.addr.to_owned()),
         lineage: group.into_lineage(),
         primary,
         replicas,
         candidate,
-        latest,
         obstacle,
         has_ended,
         steps,
@@ -57,6 +72,33 @@ impl Comparing<'_> {
     fn servers_where(&self, condition: impl Fn(&str) -> bool) -> BTreeSet<String> {
         let addrs = self.scene.group.servers.iter().map(|server| &server.addr);
         addrs.filter(|addr| condition(addr)).cloned().collect()
+    }
+
+    /// The servers whose writes this one has.
+    fn proofs_of(&self, own: &str) -> BTreeMap<String, Proof> {
+        let addrs = self.scene.group.servers.iter().map(|server| &server.addr);
+        let others = addrs.filter(|other| *other != own);
+        others.filter_map(|other| Some((other.clone(), self.prove(own, other)?))).collect()
+    }
+
+    /// Whether a server is proven to have the writes of the primary and of all members, unless these are empty.
+    fn covers_all_with_keys(&self, own: &str) -> bool {
+        let members = self.scene.members.iter().flatten().map(|(addr, _)| addr.as_str());
+        members.chain([self.addr]).all(|other| {
+            other == own
+                || self.state(other).is_some_and(|state| state.keys == 0)
+                || self.prove(own, other).is_some()
+        })
+    }
+
+    /// Whether clients may have got acknowledgements from a process that lacks earlier writes.
+    fn may_have_new_writes(&self, primary: &PrimaryState) -> bool {
+        let Some(state) = self.state(self.addr) else { return false };
+        *primary == PrimaryState::Lost
+            && self.scene.members.is_none()
+            && state.link.is_none()
+            && state.keys > 0
+            && state.possible_writes != Some(0)
     }
 
     /// Why no replica takes over by itself.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::order::Proof;
 use super::recent::Recent;
 use super::{Comparison, Heir, PrimaryState, Recents};
 use crate::product::{Cause, Refusal, ServerState};
@@ -34,20 +35,12 @@ impl Succession<'_> {
             primary_offset: self.last_of_primary().map_or(0, Recent::offset),
             has_history: cause == Cause::Planned || self.offset().is_some(),
             superseded: Vec::new(),
-            earlier: Vec::new(),
             is_forced: self.bypasses_serving_primary(),
             is_planned: cause == Cause::Planned,
         };
-        // INVARIANT I-8.
-        if let Some(latest) = &compared.latest
-            && latest.candidate.addr == addr
-        {
-            heir.superseded.clone_from(&latest.covered);
-            heir.earlier.clone_from(&latest.earlier);
-            return Ok(heir);
+        if !self.was_chosen_for_its_file() {
+            self.check_unchanged()?;
         }
-
-        self.check_unchanged()?;
         if !compared.lineage.has_refused(addr) {
             heir.superseded = self.superseded();
         }
@@ -70,35 +63,34 @@ impl Succession<'_> {
         Ok(())
     }
 
+    /// INVARIANT I-8, I-9.
+    fn was_chosen_for_its_file(&self) -> bool {
+        let Comparison { candidate, has_candidate_restarted, .. } = self.compared;
+        *has_candidate_restarted && candidate.as_ref().is_ok_and(|best| best.addr == self.addr)
+    }
+
     /// The servers whose data may be replaced after the promotion.
     fn superseded(&self) -> Vec<String> {
+        let Comparison { lineage, replicas, .. } = self.compared;
+        let others = replicas.iter().map(|(other, _)| other).filter(|other| *other != self.addr);
+        others.chain([&lineage.primary]).filter(|other| self.supersedes(other)).cloned().collect()
+    }
+
+    fn supersedes(&self, other: &str) -> bool {
         let lineage = &self.compared.lineage;
-        let is_complete = self.has_all_acknowledged_writes();
-        let mut superseded = Vec::new();
-        for (other, _) in &self.compared.replicas {
-            let is_copy = lineage.server(other).standing.is_covered();
-            if other != self.addr && (self.has_writes_of(other) || (is_complete && is_copy)) {
-                superseded.push(other.clone());
-            }
+        let is_primary = other == lineage.primary;
+        let proof = self.compared.proof(self.addr, other);
+        // It gets all writes of the primary before it takes over.
+        if self.cause == Cause::Planned
+            && (is_primary || lineage.server(other).standing.is_covered())
+        {
+            return true;
         }
-        if is_complete || self.has_known_writes_of_primary() {
-            superseded.push(lineage.primary.clone());
+        if self.is_failover() || self.was_chosen_for_its_file() {
+            return proof.is_some() || (is_primary && self.has_known_writes_of_primary());
         }
-        superseded
-    }
-
-    /// INVARIANT I-2: a file with more keys than a member only lacks the latest deletions.
-    fn has_all_acknowledged_writes(&self) -> bool {
-        let is_in_sync = self.compared.complete.contains(self.addr)
-            && self.compared.lineage.restores_until.is_none();
-        self.cause == Cause::Planned || (self.is_failover() && is_in_sync)
-    }
-
-    /// Whether the offsets show that it has all writes of another replica.
-    fn has_writes_of(&self, other: &str) -> bool {
-        self.compared.extents.get(other).is_some_and(|extent| {
-            !extent.has_diverged && !extent.has_own_writes && Some(extent.offset) <= self.offset()
-        })
+        // An operator has overruled the rules, and the primary may get further writes.
+        if is_primary { self.has_known_writes_of_primary() } else { proof == Some(Proof::Offsets) }
     }
 
     /// Whether the old primary has no more than its last writes, which the failover reports as lost.

@@ -175,9 +175,17 @@ impl GroupView<'_> {
             && awaited_id.is_none()
             && self.compared.primary == PrimaryState::Serving
             && matches!(replica.server.action.state, SyncState::Nothing | SyncState::Synced)
+            && !self.awaits_first_rewrite(replica)
         {
             set.joining.insert(addr.clone(), own.run_id.clone());
         }
+    }
+
+    /// INVARIANT I-9: after a full synchronization, the disk of a replica has its earlier data until a rewrite has ended.
+    fn awaits_first_rewrite(&self, replica: &ReplicaView<'_>) -> bool {
+        let Sight::Answer(state) = replica.sight else { return false };
+        let record = self.compared.lineage.files.get(&replica.server.addr);
+        state.persistence.has_each_write() && !record.is_some_and(|record| record.is_file_of(state))
     }
 
     /// `awaited_id` is the run id with which the replica is in the set.

@@ -1,4 +1,6 @@
-//! Finds the state of each server of a group, from its last answer and from `order.rs`.
+//! Finds the state of each server of a group, from its last answer and the proofs of `order.rs`.
 
+mod extents;
 pub(super) mod primary;
 mod replicas;
+mod restart;

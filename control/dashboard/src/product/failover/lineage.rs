@@ -5,13 +5,14 @@
 //!
 //! Bounds: the last [`SPANS_MAX`] ids; an entry for each server of the group.
 
+pub(super) mod files;
+
 use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use super::order::uneven_files::UnevenFiles;
+use self::files::{CoveredFile, FileRecord, FileSize, FileSizes};
 use crate::product::refusals::RefusalRecord;
 use crate::product::server_state::{Position, ServerState};
 
@@ -65,8 +66,13 @@ pub(crate) struct KnownServer {
     pub(crate) before_restart: Option<BeforeRestart>,
     /// Of the accepted primary and this replica.
     pub(crate) file_sizes: Option<FileSizes>,
-    pub(crate) uneven_files: Option<UnevenFiles>,
-    /// What a restarted primary is known to contain.
+    /// Its file was seen to grow unlike that of the primary. That also counts after their rewrites.
+    #[serde(alias = "uneven_files", deserialize_with = "files::read_mark")]
+    pub(crate) has_uneven_files: bool,
+    /// The file of the primary at a time when this server did not receive its writes any more.
+    pub(crate) left_at: Option<FileSize>,
+    /// What a restarted primary contains of its file. Version 0.4.0 cannot read this form, so it has another name.
+    #[serde(rename = "loaded_by_primary", alias = "covered_file")]
     pub(crate) covered_file: Option<CoveredFile>,
     /// The keys of the primary after the last restart or promotion that may have lost writes of this server.
     pub(crate) surviving_keys: Option<u64>,
@@ -80,72 +86,6 @@ pub(crate) struct BeforeRestart {
     pub(crate) time: u64,
 }
 
-/// The sizes of two append-only files with the same writes. Until a rewrite, most writes add the same bytes to both.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FileSizes {
-    pub(crate) primary: u64,
-    pub(crate) replica: u64,
-    /// Their `aof_base`, which changes with each rewrite.
-    pub(crate) bases: (Option<u64>, Option<u64>),
-}
-
-impl FileSizes {
-    /// From the sizes of the replica that becomes the primary: those of the old primary.
-    fn swapped(self) -> Self {
-        Self { primary: self.replica, replica: self.primary, bases: (self.bases.1, self.bases.0) }
-    }
-
-    /// The same for another replica, at the later of both moments. `None`: the file of the old primary was rewritten in between.
-    fn beside(self, other: Self) -> Option<Self> {
-        (self.bases.0 == other.bases.0).then(|| Self {
-            primary: self.replica.saturating_add(other.primary.saturating_sub(self.primary)),
-            replica: other.replica.saturating_add(self.primary.saturating_sub(other.primary)),
-            bases: (self.bases.1, other.bases.1),
-        })
-    }
-
-    /// How much the files of the primary and of the replica have grown. `None`: one was rewritten.
-    pub(crate) fn growth(self, primary: &ServerState, replica: &ServerState) -> Option<(u64, u64)> {
-        (self.bases == (primary.aof_base, replica.aof_base)).then_some((
-            primary.aof_bytes?.checked_sub(self.primary)?,
-            replica.aof_bytes?.checked_sub(self.replica)?,
-        ))
-    }
-}
-
-/// The append-only files of a replica that have no write which the primary lacks.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct CoveredFile {
-    pub(crate) bytes: RangeInclusive<u64>,
-    /// The `aof_base` with which they were counted.
-    pub(crate) base: Option<u64>,
-    /// The keys that the primary has loaded.
-    pub(crate) keys: u64,
-    /// The deletions of expired keys have made the primary's file longer by an unknown amount.
-    pub(crate) is_rough: bool,
-    /// A dashboard has watched the group until the restart, and would have seen a rewrite.
-    pub(crate) was_watched: bool,
-}
-
-impl CoveredFile {
-    pub(crate) fn is_of(&self, replica: &ServerState) -> bool {
-        let Some(size) = replica.aof_bytes.filter(|_| !replica.is_loading) else { return false };
-        let bytes = replica.comparable_bytes(size, self.base);
-        // A rewrite also makes a file shorter. After a restart, the base lacks the writes during its rewrite.
-        let base = replica.aof_base.map(|base| replica.comparable_bytes(base, self.base));
-        let is_same_file = match self.was_watched || self.is_rough {
-            true => base <= self.base,
-            false => base == self.base && Some(size) > replica.aof_base,
-        };
-        let has_keys = match self.is_rough {
-            true => [replica.keys, replica.keys.saturating_add(replica.expired_keys)]
-                .contains(&self.keys),
-            false => !is_clearly_more(replica.keys, self.keys),
-        };
-        has_keys && (bytes == *self.bytes.end() || (is_same_file && self.bytes.contains(&bytes)))
-    }
-}
-
 /// Whether the first number of keys is higher than the last writes and expiries would explain.
 pub(crate) fn is_clearly_more(keys: u64, other: u64) -> bool {
     keys.saturating_sub(other) > (other / 10).max(other.min(10))
@@ -156,6 +96,27 @@ impl KnownServer {
     pub(crate) fn has_lost_keys(&self, keys: u64, keys_of_primary: u64) -> bool {
         self.surviving_keys.is_some_and(|left| is_clearly_more(keys, left))
             && keys > keys_of_primary / 2
+    }
+
+    /// The primary may lack writes of this server. `surviving_keys` are those of a primary that is known to have lost some.
+    pub(crate) fn keep(&mut self, surviving_keys: Option<u64>) {
+        if self.standing == Standing::Released {
+            return;
+        }
+        if surviving_keys.is_some() && (self.standing.is_covered() || self.surviving_keys.is_some())
+        {
+            self.surviving_keys = surviving_keys;
+        }
+        self.standing = Standing::Kept;
+        self.before_restart = None;
+        self.forget_files();
+    }
+
+    /// The primary has another file.
+    pub(crate) fn forget_files(&mut self) {
+        self.file_sizes = None;
+        self.left_at = None;
+        self.covered_file = None;
     }
 
     /// This process is a replica of the primary, and up to date.
@@ -189,8 +150,6 @@ pub(crate) struct Heir {
     pub(crate) has_history: bool,
     /// The servers whose data it replaces.
     pub(crate) superseded: Vec<String>,
-    /// The servers whose files end earlier, at least by an estimate.
-    pub(crate) earlier: Vec<String>,
     /// It does not wait for the last writes, even if the primary answers.
     pub(crate) is_forced: bool,
     /// It takes over from a primary that serves, and gets all its writes.
@@ -243,7 +202,7 @@ pub(crate) struct Extent {
     pub(crate) has_own_writes: bool,
 }
 
-/// See the module.
+/// What is stored about a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Lineage {
@@ -259,6 +218,8 @@ pub(crate) struct Lineage {
     pub(crate) servers: BTreeMap<String, KnownServer>,
     /// By address, also of the primary: it may refuse commands as soon as it is a replica.
     pub(crate) refusals: BTreeMap<String, RefusalRecord>,
+    /// By address, also of the primary.
+    pub(crate) files: BTreeMap<String, FileRecord>,
     pub(crate) impostor: Option<Impostor>,
     pub(crate) heir: Option<Heir>,
     /// Until this time, an operator restarts the primary from an older file on purpose. In seconds since 1970.
@@ -276,6 +237,14 @@ impl Lineage {
     /// What is known of a server.
     pub(crate) fn server(&self, addr: &str) -> KnownServer {
         self.servers.get(addr).cloned().unwrap_or_default()
+    }
+
+    /// The process that was last seen in its role at an address. Empty: none was.
+    pub(crate) fn run_id_of(&self, addr: &str) -> &str {
+        if addr == self.primary {
+            return &self.run_id;
+        }
+        self.servers.get(addr).map_or("", |known| &known.run_id)
     }
 
     /// Whether a server lacks writes that its offset includes (INVARIANT I-5).
@@ -354,33 +323,20 @@ impl Lineage {
         self.spans.drain(..surplus);
     }
 
-    /// The primary has so many keys, and may lack data that the group had. So each other server may have the only copy.
-    pub(crate) fn keep_all(&mut self, keys: u64) {
-        for server in self.servers.values_mut().filter(|one| one.standing != Standing::Released) {
-            let was_member = server.standing.is_covered() || server.surviving_keys.is_some();
-            server.standing = Standing::Kept;
-            server.surviving_keys = was_member.then_some(keys);
-            (server.before_restart, server.file_sizes, server.covered_file) = (None, None, None);
-        }
-    }
-
-    /// The files of these servers end earlier than that of the primary. If they have more keys, they lack deletions (INVARIANT I-8).
-    pub(crate) fn note_earlier<'a>(&mut self, addrs: impl IntoIterator<Item = &'a String>) {
-        for addr in addrs {
-            if let Some(server) = self.servers.get_mut(addr) {
-                server.surviving_keys = None;
-            }
-        }
-    }
-
     /// The promotion of the heir is stored: it is the primary.
     pub(crate) fn inherit(&mut self, heir: Heir) {
         let file_sizes = self.file_sizes_after(&heir);
+        let has_uneven_files = self.server(&heir.addr).has_uneven_files;
         let old = std::mem::replace(&mut self.primary, heir.addr);
         let run_id = std::mem::replace(&mut self.run_id, heir.run_id);
         self.servers.insert(
             old,
-            KnownServer { run_id, standing: Standing::Copy, ..KnownServer::default() },
+            KnownServer {
+                run_id,
+                standing: Standing::Copy,
+                has_uneven_files,
+                ..KnownServer::default()
+            },
         );
         self.servers.remove(&self.primary);
         (self.impostor, self.restores_until) = (None, None);
@@ -394,8 +350,9 @@ impl Lineage {
             self.keys = 0;
         }
         // A replica that could not be compared may have writes that the heir lacks.
-        self.keep_all(heir.keys);
-        self.note_earlier(&heir.earlier);
+        for known in self.servers.values_mut() {
+            known.keep(Some(heir.keys));
+        }
         for addr in &heir.superseded {
             self.set_standing(addr, Standing::Superseded);
         }
@@ -404,34 +361,15 @@ impl Lineage {
         }
     }
 
-    /// The sizes that still show equal writes after a planned promotion. New ones need equal offsets, which a busy group rarely has.
-    /// Until then, a power failure would leave the files without an order (INVARIANT I-8).
+    /// The sizes that still show equal writes after a planned promotion. The old primary may stop before it is seen as a replica.
     fn file_sizes_after(&self, heir: &Heir) -> Vec<(String, FileSizes)> {
         let even = |addr: &String| {
-            self.servers.get(addr).filter(|known| known.uneven_files.is_none())?.file_sizes
+            self.servers.get(addr).filter(|known| !known.has_uneven_files)?.file_sizes
         };
         let Some(own) = even(&heir.addr).filter(|_| heir.is_planned) else { return Vec::new() };
         let sizes = |addr: &String| {
             if *addr == self.primary { Some(own.swapped()) } else { own.beside(even(addr)?) }
         };
         heir.superseded.iter().filter_map(|addr| Some((addr.clone(), sizes(addr)?))).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn two_replicas_are_compared_at_the_later_of_their_moments() {
-        let sizes = |primary, replica, bases: (u64, u64)| FileSizes {
-            primary,
-            replica,
-            bases: (Some(bases.0), Some(bases.1)),
-        };
-        let heir = sizes(9000, 4000, (1, 2));
-        assert_eq!(heir.beside(sizes(9100, 700, (1, 3))), Some(sizes(4100, 700, (2, 3))));
-        assert_eq!(heir.beside(sizes(8900, 700, (1, 3))), Some(sizes(4000, 800, (2, 3))));
-        assert_eq!(heir.beside(sizes(9100, 700, (4, 3))), None);
     }
 }

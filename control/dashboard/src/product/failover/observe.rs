@@ -3,6 +3,7 @@
 //! INVARIANT W-1: only this module and its files change the lineage. All other parts of a comparison can only read it.
 
 mod catch_up;
+mod files;
 mod primary;
 mod replicas;
 
@@ -51,6 +52,9 @@ pub(super) fn observe<'a>(scene: &'a Scene<'a>, stored: &Lineage) -> Option<Obse
     for server in others {
         replicas.push((server.addr.clone(), group.observe_replica(&server.addr, &primary)));
     }
+    if let Some(state) = group.serving_primary(&primary) {
+        group.note_files(state, &replicas);
+    }
 
     Some(Observed { group, primary, replicas })
 }
@@ -79,6 +83,11 @@ impl<'a> Comparing<'a> {
     /// The last answers of the accepted primary.
     pub(super) fn recent(&self) -> Option<&'a Recent> {
         self.scene.recents.of(&self.lineage.primary, &self.lineage.run_id)
+    }
+
+    /// Whether another process answers than the one that was last seen in its role.
+    pub(super) fn has_restarted(&self, addr: &str) -> bool {
+        self.state(addr).is_some_and(|state| state.run_id != self.lineage.run_id_of(addr))
     }
 
     pub(super) fn is_promoting(&self) -> bool {

@@ -2,12 +2,17 @@
 //!
 //! Bounds: [`RUNS_MAX`] processes for each address, [`OFFSETS_MAX`] offsets for each process; one [`Source`] for each address.
 
+mod sources;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+pub(super) use self::sources::Measurement;
+use self::sources::Source;
+use super::lineage::files::FileSize;
 use crate::product::server_state::ServerState;
 
 const RUNS_MAX: usize = 4;
@@ -37,9 +42,9 @@ impl fmt::Display for Loss {
 pub(crate) struct Recent {
     pub(crate) run_id: String,
     pub(crate) keys: u64,
-    pub(crate) aof_bytes: Option<u64>,
-    pub(crate) aof_base: Option<u64>,
-    /// When it stops, it saves no snapshot by itself, and waits for its connected replicas.
+    /// Its append-only file, if that had all its writes.
+    pub(crate) file: Option<FileSize>,
+    /// It has no append-only file, saves no snapshot when it stops, and waits for its connected replicas.
     stops_unsaved: bool,
     /// Each offset with the last time at which it was seen.
     offsets: VecDeque<(Instant, u64)>,
@@ -56,9 +61,12 @@ pub(crate) struct Recent {
 }
 
 impl Recent {
-    fn note(&mut self, at: Instant, state: &ServerState) {
-        (self.keys, self.aof_bytes, self.aof_base) = (state.keys, state.aof_bytes, state.aof_base);
-        self.stops_unsaved = state.profile.stops_unsaved && state.software.awaits_replicas();
+    fn note(&mut self, at: Instant, state: &ServerState, has_current_file: bool) {
+        self.keys = state.keys;
+        self.file = if has_current_file { FileSize::of(state) } else { None };
+        self.stops_unsaved = state.aof_bytes.is_none()
+            && state.profile.stops_unsaved
+            && state.software.awaits_replicas();
         self.answers += 1;
         self.is_unreplicated = state.backlog_from.is_none();
         self.history.clone_from(&state.history);
@@ -73,12 +81,7 @@ impl Recent {
 
     /// Whether no file can have writes that its replicas lack. The snapshot of a stop can, if a link has just failed.
     pub(crate) fn keeps_no_more_than_replicas(&self) -> bool {
-        self.aof_bytes.is_none() && self.stops_unsaved
-    }
-
-    /// When it has last answered.
-    pub(crate) fn last_seen(&self) -> Option<Instant> {
-        self.offsets.back().map(|(at, _)| *at)
+        self.stops_unsaved
     }
 
     /// The last offset.
@@ -107,51 +110,7 @@ impl Recent {
     }
 }
 
-/// Where the process at an address has its data from.
-#[derive(Clone, Debug, Default)]
-struct Source {
-    run_id: String,
-    /// The size of its files, if it was seen before its first write. 0: it has replicated a server since.
-    loaded_bytes: Option<u64>,
-    /// The keys that it has loaded, if that size includes the deletions of some.
-    keys_before_deletions: Option<u64>,
-    history: Option<String>,
-    /// The address from which this process has received the id with a snapshot.
-    primary: Option<String>,
-    /// Its possible writes, and the first offset at which it had so many.
-    writes: Option<(u64, u64)>,
-}
-
-impl Source {
-    fn note(&mut self, state: &ServerState) {
-        if self.run_id != state.run_id {
-            let (run_id, history) = (state.run_id.clone(), state.history.clone());
-            let loaded_bytes = state
-                .loading_bytes
-                .or(state.aof_bytes.filter(|_| state.possible_writes == Some(0)));
-            let keys_before_deletions = (state.has_deleted && !state.is_loading)
-                .then(|| state.keys.saturating_add(state.expired_keys));
-            *self =
-                Self { run_id, loaded_bytes, keys_before_deletions, history, ..Self::default() };
-        } else if self.history != state.history {
-            self.history.clone_from(&state.history);
-            let link = state.link.as_ref().filter(|_| state.branch.is_none());
-            self.primary = link.map(|link| link.primary.clone());
-            self.writes = None;
-        }
-        if self.writes.map(|(count, _)| count) != state.possible_writes || state.is_loading {
-            self.writes = state
-                .possible_writes
-                .filter(|_| !state.is_loading)
-                .map(|count| (count, state.offset));
-        }
-        if state.link.as_ref().is_some_and(|link| link.down_for.is_some()) {
-            self.loaded_bytes = Some(0);
-        }
-    }
-}
-
-/// See the module. Both maps are by address.
+/// What a dashboard remembers of all servers. Both maps are by address.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Recents {
     runs: BTreeMap<String, Vec<Recent>>,
@@ -174,15 +133,16 @@ impl Recents {
         if state.is_loading {
             return;
         }
+        let has_current_file = self.has_current_file(addr);
         let runs = self.runs.entry(addr.to_owned()).or_default();
         if let Some(run) = runs.iter_mut().find(|run| run.run_id == state.run_id) {
-            return run.note(at, state);
+            return run.note(at, state, has_current_file);
         }
         // A server that crashes again and again must not push out the process that had the data.
         runs.sort_by_key(|run| std::cmp::Reverse(run.answers));
         runs.truncate(RUNS_MAX - 1);
         let mut run = Recent { run_id: state.run_id.clone(), ..Recent::default() };
-        run.note(at, state);
+        run.note(at, state, has_current_file);
         runs.push(run);
     }
 
@@ -209,14 +169,24 @@ impl Recents {
             .is_some_and(|(_, since)| since <= offset)
     }
 
-    /// The size of the files with which the last process at an address has started.
-    pub(crate) fn loaded_bytes(&self, addr: &str) -> Option<u64> {
-        self.sources.get(addr)?.loaded_bytes
+    /// The file with which the process at an address has started, if it was seen before a write, and has followed nobody since.
+    pub(crate) fn loaded_file(&self, addr: &str) -> Option<Measurement> {
+        self.sources.get(addr).filter(|source| !source.has_followed)?.loaded
     }
 
-    /// The keys that the last process at an address has loaded, if it had deleted some when it was first seen.
-    pub(crate) fn keys_before_deletions(&self, addr: &str) -> Option<u64> {
-        self.sources.get(addr)?.keys_before_deletions
+    /// Whether the process at an address has been connected to a primary.
+    pub(crate) fn has_followed(&self, addr: &str) -> bool {
+        self.sources.get(addr).is_some_and(|source| source.has_followed)
+    }
+
+    /// Whether the append-only file at an address has the data of its process, and not that from before a synchronization.
+    pub(crate) fn has_current_file(&self, addr: &str) -> bool {
+        self.sources.get(addr).is_some_and(|source| source.has_current_file)
+    }
+
+    /// The run id of the last earlier process at an address that may have changed its file.
+    pub(crate) fn earlier_writer(&self, addr: &str) -> Option<&str> {
+        self.sources.get(addr)?.earlier_writer.as_deref()
     }
 
     /// Forgets all other servers.

@@ -48,6 +48,8 @@ pub(crate) struct Scene<'a> {
     pub(crate) is_guarded: bool,
     /// The in-sync set, if writes are durable.
     pub(crate) members: Option<routing::durability::RunIds>,
+    /// The mode of durable writes is `strict`.
+    pub(crate) is_strict: bool,
     pub(crate) mandate: &'a Mandate,
     /// Seconds since 1970.
     pub(crate) now: u64,

@@ -1,11 +1,13 @@
 //! Tests for the comparison: a group whose servers are described by their INFO.
 
+mod disks;
 mod ended;
 mod heir;
 mod in_sync;
 mod latest;
 mod refusals;
 mod restarts;
+mod small_groups;
 mod snapshot;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +59,7 @@ struct World {
     members: Option<routing::durability::RunIds>,
     /// The servers without a state have not been asked yet.
     is_starting: bool,
+    is_strict: bool,
     time: Instant,
     now: u64,
 }
@@ -73,6 +76,7 @@ impl World {
             mandate: Mandate { repairs_roles: true, ..Mandate::default() },
             members: None,
             is_starting: false,
+            is_strict: false,
             time: Instant::now(),
             now: 1000,
         }
@@ -160,6 +164,7 @@ impl World {
             maintained: &BTreeSet::new(),
             is_migrating: false,
             is_guarded: self.mandate.obstacle_if_lost.is_none(),
+            is_strict: self.is_strict,
             mandate: &self.mandate,
             now: self.now,
         };
@@ -189,7 +194,7 @@ fn park(addr: &str) -> RoleStep {
 }
 
 fn follow(addr: &str) -> RoleStep {
-    RoleStep::Follow(addr.to_owned())
+    RoleStep::Follow(Permit::expected(addr))
 }
 
 fn take_over(addr: &str) -> RoleStep {

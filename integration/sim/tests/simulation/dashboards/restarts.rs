@@ -233,7 +233,7 @@ impl Site {
         let Some((_, overview)) = operator::leader(self).await else { return };
         let problems =
             overview.problems.iter().filter(|problem| problem.kind == ProblemKind::OnlyCopy);
-        let orders = problems.filter_map(|problem| Some(&problem.remedy.as_ref()?.order));
+        let orders = problems.filter_map(|problem| Some(&problem.choices.first()?.order));
         for order in orders.filter(is_expected) {
             self.execute_remedy(order).await;
         }
@@ -347,9 +347,11 @@ impl Site {
     }
 }
 
-/// The first remedy for a group.
+/// The first remedy for a group, or the first choice of a problem that has none.
 fn remedy_of(overview: &ProductOverview, group: u16) -> Option<Order> {
     let problems = overview.problems.iter().filter(|one| one.group == Some(group));
     let mut problems = problems.filter(|one| !one.is_warning && one.kind != LOST_DATA);
-    problems.find_map(|problem| Some(problem.remedy.as_ref()?.order.clone()))
+    problems.find_map(|problem| {
+        Some(problem.remedy.as_ref().or(problem.choices.first())?.order.clone())
+    })
 }

@@ -110,30 +110,22 @@ impl GroupFacts<'_> {
         )
     }
 
-    /// The remedy keeps the side that has the keys.
+    /// It has no remedy: nothing shows that the primary has its writes (INVARIANT W-3).
     fn only_copy(&self, addr: &str) -> Problem {
-        let (advice, remedy) = match &self.compared.rescuer {
-            Some(best) => (
-                format!(
-                    "A promotion of {best} brings the lost keys back, but hides the writes \
-                     since, and asks first"
-                ),
-                self.promotion(best),
-            ),
-            None => (
-                "Save what you need, or promote it with force. A synchronization deletes its \
-                 keys, and asks first"
-                    .to_owned(),
-                synchronization(addr),
-            ),
-        };
-        let text = format!(
-            "{addr} should be a replica, but does not follow the primary: its {} keys may have data that {} ({} keys) lacks. {advice}",
+        let primary = self.addr();
+        let mut text = format!(
+            "{addr} should be a replica, but does not follow the primary: its {} keys may have data that {primary} ({} keys) \
+             lacks. Save what you need, by connecting to it directly",
             self.keys(addr),
-            self.addr(),
-            self.keys(self.addr())
+            self.keys(primary)
         );
-        Problem::new(ProblemKind::OnlyCopy, text).with_remedy(remedy)
+        let mut choices = [synchronization(addr), self.promotion(addr)];
+        if self.compared.rescuer.as_deref() == Some(addr) {
+            text += ". The primary has lost data, and had far fewer keys afterwards";
+            choices.reverse();
+        }
+        text += ". A synchronization deletes its keys, and a promotion hides the writes that only the primary has";
+        Problem::new(ProblemKind::OnlyCopy, text).with_choices(choices)
     }
 
     fn replica_remedy(&self, addr: &str, verdict: &ReplicaState) -> Option<Remedy> {

@@ -16,7 +16,7 @@ use coordinator::codis3::GroupServer;
 
 use crate::product::failover::lineage::Standing;
 use crate::product::failover::observe::Comparing;
-use crate::product::failover::{PrimaryState, Sight, is_synced};
+use crate::product::failover::{PrimaryState, RETURN_PATIENCE, Sight, is_synced};
 use crate::product::fitness::would_lose;
 use crate::product::server_state::ServerState;
 
@@ -103,8 +103,15 @@ impl Comparing<'_> {
 
     /// The offset of a replica that can take over.
     fn rank(&self, server: &GroupServer, state: &ServerState) -> Result<u64, String> {
-        let offset = self.currency(&server.addr)?;
-        self.check_in_sync(&server.addr, state)?;
+        // INVARIANT I-9. The primary may have started with it, and then needs no failover.
+        let has_waited = state.uptime >= RETURN_PATIENCE;
+        let offset = if has_waited && self.has_acknowledged_writes_on_disk(&server.addr) {
+            0
+        } else {
+            let offset = self.currency(&server.addr)?;
+            self.check_in_sync(&server.addr, state)?;
+            offset
+        };
         let has_refused = self.lineage().has_refused(&server.addr);
         // Migrations have not waited for it.
         let is_heir = self.lineage().heir.as_ref().is_some_and(|heir| heir.addr == server.addr);
@@ -117,7 +124,7 @@ impl Comparing<'_> {
             return Err("lacks the writes since its last promotion was given up".to_owned());
         }
         if self.state(self.addr).is_some_and(|primary| primary.is_loading)
-            && !self.has_last_writes(&server.addr)
+            && !self.is_caught_up(&server.addr)
         {
             return Err("may have older data than the primary is loading".to_owned());
         }

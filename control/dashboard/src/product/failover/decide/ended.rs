@@ -34,6 +34,6 @@ impl Comparing<'_> {
         }
         self.scene.members.is_some()
             || (self.recent().is_some_and(Recent::keeps_no_more_than_replicas)
-                && self.has_last_writes(&candidate.addr))
+                && self.is_caught_up(&candidate.addr))
     }
 }

@@ -70,10 +70,11 @@ impl Comparing<'_> {
         if *primary == PrimaryState::Lost && self.is_exposed(self.addr) {
             steps.push(RoleStep::Park(self.addr.to_owned()));
         }
+        let is_parked = self.state(self.addr).is_some_and(|state| state.follows(PARKED));
         match (successor, primary) {
             (Some(candidate), _) => steps.push(RoleStep::TakeOver(candidate.addr.clone())),
             (None, PrimaryState::Demoted(other))
-                if mandate.repairs_roles
+                if (mandate.repairs_roles || is_parked)
                     && (other.is_some() || !self.lineage().run_id.is_empty()) =>
             {
                 steps.push(other.clone().map_or(RoleStep::Lead, RoleStep::Adopt));
@@ -141,7 +142,8 @@ impl Comparing<'_> {
             _ => now,
         };
         let mark = (mark != now).then(|| RoleStep::Mark(addr.clone(), mark));
-        mark.into_iter().chain(follows.then(|| RoleStep::Follow(addr.clone()))).collect()
+        let permit = if follows { self.permit(addr, state) } else { None };
+        mark.into_iter().chain(permit.map(RoleStep::Follow)).collect()
     }
 
     /// Whether a connected replica has restarted with doubtful data, and can load a snapshot instead.

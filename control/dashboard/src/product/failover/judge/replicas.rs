@@ -26,7 +26,7 @@ impl Comparing<'_> {
         if state.is_loading {
             return ReplicaState::Loading;
         }
-        if !self.may_replace(addr, state) {
+        if self.permit(addr, state).is_none() {
             return ReplicaState::OnlyCopy;
         }
         if self.lineage().server(addr).standing != Standing::Released && !state.can_follow(primary)

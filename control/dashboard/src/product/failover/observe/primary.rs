@@ -1,12 +1,13 @@
 //! Notes in the lineage what has become of a primary, and what that means for the data of the other servers.
 
+use std::collections::BTreeMap;
+
 use super::Comparing;
 use crate::product::failover::PrimaryState;
 use crate::product::failover::judge::primary::PrimaryFinding;
 use crate::product::failover::lineage::{
     BeforeRestart, Impostor, KnownServer, RestartLoss, Standing,
 };
-use crate::product::failover::order::files::FileContent;
 use crate::product::server_state::{Position, ServerState};
 
 impl Comparing<'_> {
@@ -22,9 +23,7 @@ impl Comparing<'_> {
             PrimaryFinding::Restored => self.accept_restore(state),
             PrimaryFinding::LacksData => self.reject(state),
             PrimaryFinding::Demoted(leader) => self.note_demotion(state, leader),
-            PrimaryFinding::Changed { file, is_whole } => {
-                self.accept_changed(state, file, is_whole)
-            }
+            PrimaryFinding::Changed => self.accept_changed(state),
         }
     }
 
@@ -44,7 +43,7 @@ impl Comparing<'_> {
         for known in self.lineage.servers.values_mut() {
             *known = KnownServer::default();
         }
-        self.serve(state)
+        self.accept(state)
     }
 
     /// `leader` is the server of the group that the primary replicates now.
@@ -61,83 +60,67 @@ impl Comparing<'_> {
         PrimaryState::Demoted(leader)
     }
 
-    /// Accepts a primary that has restarted or was a replica, and notes which servers may have more.
-    fn accept_changed(
-        &mut self,
-        state: &ServerState,
-        file: FileContent,
-        is_whole: bool,
-    ) -> PrimaryState {
-        let (own, was_lost) = (self.lineage.extent(state), self.lineage.impostor.is_some());
-        let covered = Vec::from_iter(self.others.iter().map(|server| {
-            // INVARIANT I-8: after a restart of all members, only `latest.rs` decides whose data is replaced.
-            let file = self
-                .covered_file(&server.addr, state)
-                .filter(|_| !self.has_restarted_with_all(&server.addr));
-            (&server.addr, file, self.is_older_member(&server.addr, state))
-        }));
-        let addrs = self.others.iter().map(|server| &server.addr);
-        let earlier = Vec::from_iter(addrs.filter(|addr| self.is_earlier_member(addr, state)));
-        // A replica still has the keys that have expired on the primary.
-        let is_same = state.run_id == self.lineage.run_id;
-        let loaded_keys = state.keys.saturating_add(if is_same { 0 } else { state.expired_keys });
+    /// Accepts a primary that has restarted or was a replica. Each server whose writes it is not proven to have is kept.
+    fn accept_changed(&mut self, state: &ServerState) -> PrimaryState {
+        // ORDER: all findings rest on the lineage of the previous process.
+        let has_restarted = self.has_restarted(self.addr);
+        let has_history = self.lineage.extent(state).is_some();
+        let is_whole = self.has_known_writes(state);
+        let was_lost = self.lineage.impostor.is_some();
+        let mut servers = BTreeMap::new();
+        for server in self.others {
+            if self.lineage.servers.contains_key(&server.addr) {
+                servers.insert(server.addr.clone(), self.after_change(&server.addr, state));
+            }
+        }
+
         if !is_whole {
-            self.note_loss(state, own.is_some() || was_lost || is_same);
-            self.lineage.keep_all(loaded_keys);
-        } else if file == FileContent::Unclear {
-            self.lineage.keep_all(loaded_keys);
-        } else if state.run_id != self.lineage.run_id {
-            self.keep_uncompared();
-            if own.is_none() {
-                self.note_current_replicas();
-            }
+            self.note_loss(state, has_history || was_lost || !has_restarted);
         }
-        self.lineage.note_earlier(earlier);
-        for (addr, file, is_older) in covered {
-            if let Some(known) = self.lineage.servers.get_mut(addr) {
-                (known.file_sizes, known.covered_file) = (None, file);
-                if is_older {
-                    known.standing = Standing::Superseded;
-                }
-            }
-        }
-        self.serve(state)
+        self.lineage.servers = servers;
+        self.accept(state)
     }
 
-    /// A replica that does not answer, or has restarted without a replication id, may have later writes than the new process.
-    fn keep_uncompared(&mut self) {
-        // The new process has all that was seen, and a replica that was behind has less.
-        let was_seen = self.recent().is_some();
-        for server in self.others {
-            let known = self.lineage.server(&server.addr);
-            if known.standing.is_covered()
-                && self.extent(&server.addr).is_none()
-                && !(was_seen && known.is_behind)
-            {
-                self.lineage.set_standing(&server.addr, Standing::Kept);
+    /// What is known of a server when the changed primary is accepted.
+    fn after_change(&self, addr: &str, primary: &ServerState) -> KnownServer {
+        let has_restarted = self.has_restarted(self.addr);
+        let mut known = self.lineage.server(addr);
+        known.forget_files();
+        if self.prove(self.addr, addr).is_some() {
+            if has_restarted && self.lineage.extent(primary).is_none() {
+                known.before_restart = self.place_before_restart(addr);
             }
+            return known;
         }
+
+        // A replica still has the keys that have expired on the primary.
+        let keys = if has_restarted { primary.loaded_keys() } else { primary.keys };
+        known.keep((!self.has_known_writes(primary)).then_some(keys));
+        known.covered_file = self.covered_file(addr);
+        known
     }
 
     /// An append-only file has no replication id. The best replicas can still take over if the primary crashes again.
-    fn note_current_replicas(&mut self) {
-        let offset = |state| self.lineage.extent(state).map(|extent| extent.offset);
-        let best = self.answering().filter_map(|(_, state)| offset(state)).max();
-        let current = self.answering().filter(|(addr, state)| {
-            best.is_some()
-                && offset(state) == best
-                && state.link.is_some()
-                && self.currency(addr).is_ok()
-        });
-        for (addr, state) in Vec::from_iter(current) {
-            if let Some((known, id)) = self.lineage.servers.get_mut(addr).zip(state.history.clone())
-            {
-                known.before_restart = Some(BeforeRestart {
-                    position: Position { id, offset: state.offset },
-                    time: self.scene.now,
-                });
-            }
+    fn place_before_restart(&self, addr: &str) -> Option<BeforeRestart> {
+        let state = self.state(addr)?;
+        if self.lineage.extent(state).is_none() {
+            // It may be from the restart before.
+            return self.lineage.server(addr).before_restart;
         }
+        let offset = |state| self.lineage.extent(state).map(|extent| extent.offset);
+        let is_best = self.answering().all(|(_, other)| offset(other) <= offset(state));
+        let is_current = is_best
+            && state.link.is_some()
+            && self.currency(addr).is_ok()
+            && self.reaches_stream_of(addr);
+        let position = Position { id: state.history.clone()?, offset: state.offset };
+        is_current.then_some(BeforeRestart { position, time: self.scene.now })
+    }
+
+    /// INVARIANT W-4: a parked process only gets its role when this is stored.
+    fn accept(&mut self, state: &ServerState) -> PrimaryState {
+        let serving = self.serve(state);
+        if state.link.is_some() { PrimaryState::Demoted(None) } else { serving }
     }
 
     fn serve(&mut self, state: &ServerState) -> PrimaryState {
@@ -159,9 +142,7 @@ impl Comparing<'_> {
         let keys_before = exact.unwrap_or(self.lineage.keys);
         // Some keys have expired in the meantime, and the stored number is rough.
         let expected = keys_before - keys_before / if exact.is_some() { 10 } else { 2 };
-        if (is_certain && keys_before > 0)
-            || state.keys.saturating_add(state.expired_keys) < expected
-        {
+        if (is_certain && keys_before > 0) || state.loaded_keys() < expected {
             let addr = self.addr.to_owned();
             self.lineage.loss = Some(RestartLoss {
                 time: self.scene.now,

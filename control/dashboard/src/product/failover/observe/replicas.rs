@@ -1,8 +1,7 @@
-//! Notes in the lineage what the other servers of a group show: their standing, their files, and refused commands.
+//! Notes in the lineage what the other servers of a group show: their standing, and refused commands.
 
 use super::Comparing;
 use crate::product::failover::lineage::{KnownServer, Standing};
-use crate::product::failover::order::files::file_sizes;
 use crate::product::failover::recent::BEHIND_MAX;
 use crate::product::failover::{PrimaryState, ReplicaState, Sight};
 use crate::product::refusals::RefusalRecord;
@@ -71,8 +70,8 @@ impl Comparing<'_> {
         let known = KnownServer {
             is_behind: self.is_behind(state.offset),
             lacks_keys: self.lacks_keys(addr, state, primary),
-            file_sizes: file_sizes(before.file_sizes, state, primary),
-            uneven_files: self.uneven_files(&before, state, primary),
+            file_sizes: before.file_sizes,
+            has_uneven_files: before.has_uneven_files,
             ..KnownServer::copy(state)
         };
         self.lineage.servers.insert(addr.to_owned(), known);

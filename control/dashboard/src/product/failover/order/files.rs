@@ -1,165 +1,171 @@
-//! Whether the append-only file of a restarted primary has all writes of its replicas.
+//! The proof from two append-only files: they grow by the same bytes from their stored sizes.
 //!
-//! The file grows with the replication stream, except for messages, and with the files of the replicas. The sizes of these are
-//! stored, so they also count after a restart of all processes. With uneven files (`uneven_files.rs`), growth proves nothing.
+//! Numbers of keys and total sizes show nothing: a later write can delete a key, and each server rewrites its own file. So the
+//! end of each file is converted to the size that the primary's file has with the same writes. Expired keys, rewrites and uneven
+//! growth make that a range.
 
-use super::uneven_files::UnevenFiles;
-use crate::product::failover::PrimaryState;
-use crate::product::failover::lineage::{CoveredFile, Extent, FileSizes, KnownServer, Standing};
+use crate::product::failover::lineage::Standing;
+use crate::product::failover::lineage::files::{CoveredFile, FileSize, FileSizes};
 use crate::product::failover::observe::Comparing;
-use crate::product::failover::recent::Recent;
+use crate::product::failover::recent::Measurement;
 use crate::product::server_state::ServerState;
 
-/// What a replication stream can have more than an append-only file at its end: a PING, the REPLCONF GETACK of a shutdown, or both.
-const STREAM_SURPLUS_BYTES: [u64; 4] = [0, 14, 37, 14 + 37];
-
-/// Sizes are stored again when a file has grown by so much, and by an eighth. So a rewritten file is smaller than the stored size.
-pub(super) const GROWTH_BYTES_MIN: u64 = 8 << 20;
-
-/// What the append-only file of a new process contains.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FileContent {
-    /// Less than a replica, or there is no such file.
-    Short,
-    /// All writes that replicas have received.
-    Whole,
-    /// Enough bytes, but some of them may be writes since the restart.
-    Unclear,
+/// Where a file ends, as a size of the primary's file.
+#[derive(Clone, Copy)]
+struct FileEnd {
+    earliest: u64,
+    latest: u64,
+    /// The likely end, and the deletions of expired keys before it. Two files only agree in both if they have the same writes.
+    mark: Option<(u64, u64)>,
 }
 
-/// The sizes to store for a connected replica.
-pub(crate) fn file_sizes(
-    stored: Option<FileSizes>,
-    replica: &ServerState,
-    primary: &ServerState,
-) -> Option<FileSizes> {
-    let now = FileSizes {
-        primary: primary.aof_bytes?,
-        replica: replica.aof_bytes?,
-        bases: (primary.aof_base, replica.aof_base),
-    };
-    let growth = stored.and_then(|old| old.growth(primary, replica));
-    if replica.offset != primary.offset {
-        return growth.and(stored);
+impl FileEnd {
+    fn at(bytes: u64, margin: u64, deletions: u64) -> Self {
+        Self {
+            earliest: if deletions == 0 { bytes.saturating_sub(margin) } else { 0 },
+            latest: bytes.saturating_add(margin),
+            mark: Some((bytes, deletions)),
+        }
     }
-    let is_valid = growth
-        .is_some_and(|(own, other)| own == other && own < GROWTH_BYTES_MIN.max(now.replica / 8));
-    if is_valid { stored } else { Some(now) }
+
+    /// Of a file that grows unlike that of the primary. It only shows on which side of the stored size it ends.
+    fn uneven(self, stored: Self) -> Self {
+        if self.mark == stored.mark {
+            return self;
+        }
+        let has_grown = self.latest > stored.latest;
+        Self {
+            earliest: if has_grown { self.earliest.min(stored.earliest) } else { 0 },
+            latest: if has_grown { u64::MAX } else { stored.latest },
+            mark: None,
+        }
+    }
+
+    fn is_like(self, other: Self) -> bool {
+        self.mark.is_some() && self.mark == other.mark
+    }
+
+    fn covers(self, other: Self) -> bool {
+        self.earliest >= other.latest || self.is_like(other)
+    }
 }
 
 impl Comparing<'_> {
-    /// What to store about the uneven files of a connected replica. Only durable writes need current marks.
-    pub(crate) fn uneven_files(
-        &self,
-        known: &KnownServer,
-        replica: &ServerState,
-        primary: &ServerState,
-    ) -> Option<UnevenFiles> {
-        match known.uneven_files {
-            None => UnevenFiles::find(known.file_sizes?, primary, replica, self.scene.now),
-            Some(files) if self.scene.members.is_none() => Some(files),
-            Some(files) => Some(files.follow(primary, replica, self.scene.now)),
+    pub(super) fn covers_by_files(&self, own: &str, other: &str) -> bool {
+        if self.serves(own) {
+            let Some(covered) = self.lineage().server(other).covered_file else { return false };
+            let ours = FileEnd::at(*covered.bytes.end(), covered.margin, 0);
+            return !covered.has_deletions
+                && self.end_of_kept(other, &covered).is_some_and(|theirs| ours.covers(theirs));
         }
+
+        // The file of a superseded primary may be longer because of writes that the group has dropped.
+        let is_copy = own == self.addr || self.lineage().server(own).standing == Standing::Copy;
+        if !is_copy || self.serves(other) || self.has_run_between(own) {
+            return false;
+        }
+        let ends = |ours: Option<Measurement>, theirs: Option<Measurement>| {
+            self.end_of_file(own, other, ours?).zip(self.end_of_file(other, own, theirs?))
+        };
+        let first = ends(self.untouched_file(own), self.first_file(other));
+        // Two primaries delete the same expired keys, but were first seen at different times.
+        let current = ends(self.file_with_deletions(own), self.file_with_deletions(other));
+        first.is_some_and(|(ours, theirs)| ours.covers(theirs))
+            || current.is_some_and(|(ours, theirs)| ours.is_like(theirs))
     }
 
-    /// The files of a replica that a new process of the primary contains.
-    pub(crate) fn covered_file(&self, addr: &str, primary: &ServerState) -> Option<CoveredFile> {
-        let known =
-            self.lineage().servers.get(addr).filter(|known| known.standing == Standing::Copy)?;
-        let is_next = primary.run_id != self.lineage().run_id
-            && self.lineage().impostor.is_none()
-            && !self.has_run_between(primary);
-        let sizes = known.file_sizes.filter(|_| is_next && primary.aof_bytes.is_some())?;
-        let loaded = self.scene.recents.loaded_bytes(self.addr).filter(|bytes| *bytes > 0)?;
-        let growth = primary.comparable_bytes(loaded, sizes.bases.0).checked_sub(sizes.primary)?;
-        let growth = if known.uneven_files.is_some() { 0 } else { growth };
-        let rough_keys = self.scene.recents.keys_before_deletions(self.addr);
-        (rough_keys.is_none() || !self.has_complete_replica()).then(|| CoveredFile {
-            base: sizes.bases.1,
-            bytes: sizes.replica..=sizes.replica.saturating_add(growth),
-            keys: rough_keys.unwrap_or(primary.keys.saturating_add(primary.expired_keys)),
-            is_rough: rough_keys.is_some(),
-            was_watched: self.recent().is_some(),
+    /// The files of a server that the new process of the primary contains. That is stored if the server is kept.
+    pub(crate) fn covered_file(&self, addr: &str) -> Option<CoveredFile> {
+        let known = self.lineage().server(addr);
+        let sizes = self.stored_sizes(addr)?;
+        let loaded = self.untouched_file(self.addr)?;
+        let has_deletions = loaded.deletions > 0;
+        // See `is_given_up`.
+        let is_member = self.scene.members.as_ref().is_some_and(|all| all.contains_key(addr));
+        let may_be_given_up = known.standing == Standing::Copy && !is_member;
+        if self.has_run_between(self.addr) || (has_deletions && !may_be_given_up) {
+            return None;
+        }
+        let (end, _) = self.end_of_file(self.addr, addr, loaded)?.mark?;
+        let growth = end.checked_sub(sizes.of_primary().bytes)?;
+        let FileSize { bytes, base } = sizes.of_replica();
+        Some(CoveredFile {
+            bytes: bytes..=bytes.saturating_add(if known.has_uneven_files { 0 } else { growth }),
+            base: Some(base),
+            margin: sizes.margin,
+            keys: loaded.keys,
+            has_deletions,
         })
     }
 
-    /// Whether a replica with all known writes would take over. That is safer than a file of unknown size.
-    fn has_complete_replica(&self) -> bool {
-        self.scene.is_guarded
-            && self.recent().is_some()
-            && self.choose(&PrimaryState::Lost).is_ok_and(|best| self.has_last_writes(&best.addr))
+    /// Whether a kept server follows without a proof, because the primary had deleted expired keys before it was measured.
+    ///
+    /// Otherwise no ordinary restart with such keys would end without an operator. As after a failover, the last writes of the
+    /// primary may be lost, and an event says so. None of them was durable, because the server was no member.
+    pub(super) fn is_given_up(&self, addr: &str, state: &ServerState) -> bool {
+        let covered = self.lineage().server(addr).covered_file;
+        covered.is_some_and(|covered| covered.has_deletions && self.fits(addr, state, &covered))
     }
 
-    /// Whether a new process of the primary seems to contain the file that a replica has now. That does not replace the file.
-    pub(crate) fn is_in_file(
+    /// Whether neither its size nor its number of keys shows that a server has more than the restarted primary has loaded.
+    pub(crate) fn fits(&self, addr: &str, state: &ServerState, covered: &CoveredFile) -> bool {
+        let limit = *covered.bytes.end();
+        covered.margin == 0
+            && [state.keys, state.loaded_keys()].contains(&covered.keys)
+            && self.end_of_kept(addr, covered).is_some_and(|end| end.latest <= limit)
+    }
+
+    /// The end of the file of `addr`, for a comparison with `other`. `None`: it is not the file of the stored size.
+    fn end_of_file(&self, addr: &str, other: &str, file: Measurement) -> Option<FileEnd> {
+        if addr == self.addr {
+            let stored = self.stored_sizes(other)?.of_primary();
+            return self.end_after(addr, file, stored, stored.bytes, 0);
+        }
+        let sizes = self.stored_sizes(addr)?;
+        let origin = sizes.of_primary().bytes;
+        let end = self.end_after(addr, file, sizes.of_replica(), origin, sizes.margin)?;
+        if self.lineage().server(addr).has_uneven_files {
+            return Some(end.uneven(FileEnd::at(origin, sizes.margin, 0)));
+        }
+        Some(end)
+    }
+
+    /// The end of the file of a kept server, in its own bytes.
+    fn end_of_kept(&self, addr: &str, covered: &CoveredFile) -> Option<FileEnd> {
+        let (bytes, _) = covered.bytes.clone().into_inner();
+        let stored = FileSize { bytes, base: covered.base.unwrap_or(0) };
+        self.end_after(addr, self.first_file(addr)?, stored, stored.bytes, 0)
+    }
+
+    /// The end of a file whose `stored` size corresponds to `origin`.
+    fn end_after(
         &self,
         addr: &str,
-        replica: &ServerState,
-        primary: &ServerState,
-    ) -> bool {
-        self.is_earlier_member(addr, primary)
-            || self.covered_file(addr, primary).is_some_and(|file| file.is_of(replica))
-    }
-
-    /// Whether the primary had a process that no leader has accepted. Its writes may hide what its file lacked.
-    pub(crate) fn has_run_between(&self, state: &ServerState) -> bool {
-        let accepted = self.recent().and_then(Recent::last_seen);
-        self.scene
-            .recents
-            .all(self.addr)
-            .any(|run| run.run_id != state.run_id && run.last_seen() > accepted)
-    }
-
-    /// The extent of a replica that was up to date when its primary restarted, until another one has copied the primary.
-    pub(crate) fn extent_before_restart(&self, addr: &str, state: &ServerState) -> Option<Extent> {
-        let position = &self.lineage().servers.get(addr)?.before_restart.as_ref()?.position;
-        let has_id =
-            state.history.as_ref() == Some(&position.id) || state.branch.as_ref() == Some(position);
-        let is_best = self.answering().all(|(_, other)| self.lineage().extent(other).is_none());
-        (has_id && state.offset == position.offset && !state.is_loading && is_best)
-            .then_some(Extent { offset: 0, has_diverged: false, has_own_writes: false })
-    }
-
-    /// An append-only file has no replication id, but it grows with the replication stream.
-    pub(crate) fn judge_file(&self, state: &ServerState) -> FileContent {
-        let Some(bytes) = state.aof_bytes.filter(|_| state.run_id != self.lineage().run_id) else {
-            return FileContent::Short;
-        };
-        let loaded = self.scene.recents.loaded_bytes(self.addr);
-        let open = || self.answering().filter(|(addr, other)| !self.is_in_file(addr, other, state));
-        let holders = || {
-            open().filter_map(|(addr, other)| Some((addr, self.extent(addr)?.offset, other.keys)))
-        };
-        let Some(last) = self.recent() else {
-            // The number of keys does not show whether their values are old.
-            let keys = state.keys.saturating_add(state.expired_keys);
-            let is_plausible = keys > 0
-                && loaded != Some(0)
-                && holders().all(|(.., keys)| keys == 0)
-                && open().all(|(_, other)| other.keys <= keys);
-            return if is_plausible { FileContent::Unclear } else { FileContent::Short };
-        };
-        let Some(before) = last
-            .aof_bytes
-            .filter(|_| state.keys.saturating_add(state.expired_keys) >= last.keys / 2)
-        else {
-            return FileContent::Short;
-        };
-        let written = holders()
-            .filter(|(addr, ..)| !self.scene.recents.is_unchanged_since(addr, last.offset()));
-        let sent = written.map(|(_, offset, _)| offset.saturating_sub(last.offset())).max();
-        let expected = before.saturating_add(sent.unwrap_or_default());
-        let size = state.comparable_bytes(loaded.unwrap_or(bytes), last.aof_base);
-        let whole =
-            if self.has_run_between(state) { FileContent::Unclear } else { FileContent::Whole };
-        let is_rough = self.scene.recents.keys_before_deletions(self.addr).is_some();
-        match expected.checked_sub(size) {
-            Some(lack) if size >= before && STREAM_SURPLUS_BYTES.contains(&lack) => whole,
-            Some(_) => FileContent::Short,
-            None if is_rough && self.has_complete_replica() => FileContent::Short,
-            None if is_rough && holders().next().is_some() => FileContent::Unclear,
-            None if loaded.is_some() || self.scene.is_guarded => whole,
-            None => FileContent::Unclear,
+        file: Measurement,
+        stored: FileSize,
+        origin: u64,
+        margin: u64,
+    ) -> Option<FileEnd> {
+        // The record is later than the stored size, so it shows a rewrite better.
+        let record =
+            self.lineage().files.get(addr).filter(|record| record.size.base == stored.base);
+        let last = record.map_or(stored, |record| record.size);
+        if !file.size.is_same_file(last, file.deletions > 0) {
+            return None;
         }
+        let size = file.size.counted_like(stored);
+        let bytes = origin.saturating_add(size.bytes).saturating_sub(stored.bytes);
+        let mut end = FileEnd::at(bytes, margin, file.deletions);
+        let is_unchanged = size.base == stored.base && size.bytes >= last.bytes;
+        if record.is_some_and(|record| record.is_rewriting) && !is_unchanged {
+            // The rewrite may have ended. That only makes a file seem shorter.
+            end.latest = u64::MAX;
+        }
+        Some(end)
+    }
+
+    fn stored_sizes(&self, addr: &str) -> Option<FileSizes> {
+        let known = self.lineage().servers.get(addr)?;
+        if known.standing.is_covered() { known.file_sizes } else { None }
     }
 }

@@ -323,7 +323,8 @@ fn the_stored_sizes_show_which_file_has_more_writes() {
         (5000, "", false),
         (5100, "cmdstat_info:calls=1", false),
         (5101, "", true),
-        (4000, "", true),
+        (4000, "", false),
+        (900, "", true),
         (5100, "cmdstat_incr:calls=1", true),
     ] {
         let mut world = World::new();
@@ -362,7 +363,8 @@ fn neither_expired_keys_nor_a_rewrite_hide_a_short_file() {
         (expired, "", true),
         (expired, "db0:keys=101", false),
         (expired, "db0:keys=99", false),
-        ("", "aof_base_size:800", false),
+        ("", "aof_base_size:800 aof_current_size:1100", false),
+        ("", "aof_base_size:1000", false),
         ("", "", true),
     ] {
         let mut world = world();

@@ -1,0 +1,153 @@
+//! How much of the group's data a server has by its replication ids, and how old that is.
+
+use std::time::Duration;
+
+use crate::product::failover::lineage::{Extent, Standing};
+use crate::product::failover::observe::Comparing;
+use crate::product::failover::recent::BEHIND_MAX;
+use crate::product::server_state::{PARKED, ServerState};
+
+/// If no dashboard has ever seen the primary, a replica may have lost its connection so long before it was found dead.
+const DISCONNECTED_MAX: Duration = Duration::from_secs(70);
+
+impl Comparing<'_> {
+    /// How much of the data a server has.
+    pub(crate) fn extent(&self, addr: &str) -> Option<Extent> {
+        let state = self.state(addr)?;
+        if state.history.is_some() {
+            return self
+                .lineage()
+                .extent(state)
+                .or_else(|| self.extent_before_restart(addr, state));
+        }
+        // Without a replication id: the process has followed the accepted primary, and no other one since.
+        let (known, link) = (self.lineage().server(addr), state.link.as_ref()?);
+        let is_other = self.state(self.addr).is_some_and(|one| one.run_id != self.lineage().run_id);
+        let has_data = (known.standing, &known.run_id) == (Standing::Copy, &state.run_id)
+            && (link.primary == self.addr || link.primary == PARKED)
+            && !(link.is_syncing || (link.is_up && is_other));
+        has_data.then_some(Extent {
+            offset: state.offset,
+            has_diverged: false,
+            has_own_writes: false,
+        })
+    }
+
+    /// Whether a replica with this offset is known to lack writes that are older than [`BEHIND_MAX`].
+    pub(crate) fn is_behind(&self, offset: u64) -> bool {
+        self.recent().and_then(|last| last.is_behind(offset)) == Some(true)
+    }
+
+    /// The offset of a server that has the data of the group, and is not behind (INVARIANT F-3).
+    pub(crate) fn currency(&self, addr: &str) -> Result<u64, String> {
+        let known = self.lineage().server(addr);
+        let Some((extent, state)) = self.extent(addr).zip(self.state(addr)) else {
+            let is_empty = self.state(addr).is_some_and(|state| state.keys == 0);
+            return Err(match (is_empty, known.standing) {
+                (true, _) => "has never had the data".to_owned(),
+                (false, Standing::Copy)
+                    if self.state(addr).is_some_and(|state| state.run_id == known.run_id)
+                        && known.is_behind =>
+                {
+                    "has not finished its synchronization, so the age of its data is unknown"
+                        .to_owned()
+                }
+                (false, Standing::Copy) => {
+                    "has restarted or followed another server, so the age of its data is unknown"
+                        .to_owned()
+                }
+                (false, _) => "does not have the history of the primary".to_owned(),
+            });
+        };
+        // It may have been flushed after the last answer of the primary.
+        let is_emptied = self.recent().is_some_and(|last| {
+            last.offset() == state.offset
+                && last.history == state.history
+                && state.keys < last.keys / 2
+        });
+        if known.lacks_keys || is_emptied {
+            return Err("lacks keys of the primary".to_owned());
+        }
+        if extent.has_diverged {
+            return Err("has the outdated data of an earlier primary".to_owned());
+        }
+        let down_for = state.link.as_ref().and_then(|link| link.down_for).unwrap_or_default();
+        let silent_for = self.scene.mandate.dead_for.unwrap_or_default();
+        if self.lineage().run_id.is_empty() && down_for > silent_for + DISCONNECTED_MAX {
+            return Err(format!("has had no connection for {} seconds", down_for.as_secs()));
+        }
+        match self.recent().and_then(|last| last.is_behind(extent.offset)) {
+            Some(false) => Ok(extent.offset),
+            None if known.run_id != state.run_id => {
+                Err("has restarted, so the age of its data is unknown".to_owned())
+            }
+            None if !known.is_behind => Ok(extent.offset),
+            _ => Err(format!("was more than {} seconds behind", BEHIND_MAX.as_secs())),
+        }
+    }
+
+    /// Whether a replica has kept running, and has reached the last offset that a dashboard has seen.
+    pub(crate) fn is_caught_up(&self, addr: &str) -> bool {
+        self.state(addr).is_some_and(|state| state.run_id == self.lineage().server(addr).run_id)
+            && !self.lineage().has_refused(addr)
+            && self
+                .extent(addr)
+                .is_some_and(|own| self.recent().is_none_or(|last| own.offset >= last.offset()))
+    }
+
+    /// With durable writes, why a process may lack acknowledged writes.
+    pub(crate) fn check_in_sync(
+        &self,
+        addr: &str,
+        state: &ServerState,
+    ) -> Result<(), &'static str> {
+        let Some(members) = &self.scene.members else { return Ok(()) };
+        // INVARIANT I-5.
+        if self.lineage().has_refused(addr) {
+            return Err("has refused commands, so it may lack acknowledged writes");
+        }
+        // INVARIANT I-2.
+        if members.get(addr) != Some(&state.run_id) {
+            return Err("is not in sync, so it may lack acknowledged writes");
+        }
+        Ok(())
+    }
+
+    /// Whether a member of the in-sync set has kept running, so that it has all acknowledged writes.
+    pub(crate) fn is_complete_member(&self, addr: &str) -> bool {
+        self.scene.members.is_some()
+            && self.state(addr).is_some_and(|state| self.check_in_sync(addr, state).is_ok())
+            && self.currency(addr).is_ok()
+    }
+
+    /// The extent of a replica that was up to date when its primary restarted, until another one has copied the primary.
+    fn extent_before_restart(&self, addr: &str, state: &ServerState) -> Option<Extent> {
+        let position = &self.lineage().servers.get(addr)?.before_restart.as_ref()?.position;
+        let has_id =
+            state.history.as_ref() == Some(&position.id) || state.branch.as_ref() == Some(position);
+        let is_best = self.answering().all(|(_, other)| self.lineage().extent(other).is_none());
+        (has_id && state.offset == position.offset && !state.is_loading && is_best)
+            .then_some(Extent { offset: 0, has_diverged: false, has_own_writes: false })
+    }
+
+    /// Whether the replication id and the offset of a process show all known writes of the accepted primary.
+    pub(crate) fn has_whole_history(&self, state: &ServerState) -> bool {
+        let Some(own) = self.lineage().extent(state) else { return false };
+        let Some(last) = self.recent() else {
+            return self.lineage().impostor.is_none() && !self.has_rolled_back(state);
+        };
+        own.offset >= last.offset().max(last.replicated) && !self.is_rejected(state)
+    }
+
+    /// Whether a replica that was up to date could not continue from the snapshot of the primary, and has copied it.
+    fn has_rolled_back(&self, primary: &ServerState) -> bool {
+        self.answering().any(|(addr, other)| {
+            let known = self.lineage().server(addr);
+            let was_current = known.run_id == other.run_id && !known.is_behind;
+            was_current
+                && primary.branch.is_some()
+                && other.branch.is_none()
+                && other.replicates(self.addr, primary)
+        })
+    }
+}

@@ -1,0 +1,192 @@
+//! Which server has the data of a group whose primary has restarted, as after a power failure.
+//!
+//! Invariants:
+//! I-8 after a restart of all members, the one with the latest writes serves. Another one only follows it with a proof.
+//! W-5 a member that has kept running serves without a comparison.
+//! W-6 if no proof orders the members, an intact file beats a damaged one. Then `strict` serves nothing.
+
+use std::time::Duration;
+
+use crate::product::failover::lineage::{Standing, is_clearly_more};
+use crate::product::failover::observe::Comparing;
+use crate::product::failover::{PrimaryState, RETURN_PATIENCE, Sight};
+use crate::product::server_state::{PARKED, ServerState};
+
+/// The time in which a new process deletes most of its expired keys.
+const EXPIRY_TIME: Duration = Duration::from_secs(2);
+
+impl Comparing<'_> {
+    /// The other members of the set, with their run ids, if the primary has restarted. An operator may have released some.
+    fn other_members(&self) -> impl Iterator<Item = (&String, &String)> {
+        let members = self.scene.members.as_ref().filter(|members| {
+            let is_member = |state: &ServerState| members.get(self.addr) == Some(&state.run_id);
+            members.contains_key(self.addr)
+                && self.has_restarted(self.addr)
+                && !self.state(self.addr).is_some_and(is_member)
+        });
+        members.into_iter().flatten().filter(|(addr, _)| {
+            *addr != self.addr && self.lineage().server(addr).standing != Standing::Released
+        })
+    }
+
+    /// INVARIANT I-2, W-5.
+    pub(super) fn has_running_member(&self, primary: &ServerState) -> bool {
+        self.other_members().any(|(addr, run_id)| {
+            let has_kept_data = |state: &ServerState| {
+                state.run_id == *run_id && !state.replicates(self.addr, primary)
+            };
+            self.state(addr).is_some_and(has_kept_data) && self.extent(addr).is_some()
+        })
+    }
+
+    /// A member that may have more than the restarted primary, and cannot be compared yet.
+    pub(crate) fn awaited_member(&self) -> Option<&str> {
+        let primary = self.state(self.addr)?;
+        let needs_no_member =
+            self.has_acknowledged_writes_on_disk(self.addr) && primary.uptime >= RETURN_PATIENCE;
+        let is_awaited = |addr: &str, run_id: &str| match (self.scene.sight)(addr) {
+            Sight::Unasked => true,
+            Sight::Silent(_) => !needs_no_member,
+            Sight::Answer(state) if state.run_id == run_id => false,
+            Sight::Answer(state) => state.is_loading || deletes_expired_keys(state, primary),
+        };
+        let mut members = self.other_members();
+        members.find(|(addr, run_id)| is_awaited(addr, run_id)).map(|(addr, _)| addr.as_str())
+    }
+
+    /// The restarted copy that serves instead of the restarted primary (INVARIANT I-8).
+    pub(crate) fn latest_copy(&self) -> Option<&str> {
+        #[cfg(feature = "sim")]
+        if crate::sim::has_defect(crate::sim::Defect::ShorterFile) {
+            return None;
+        }
+        let primary = self.state(self.addr)?;
+        // Otherwise, clients may have got acknowledgements from the new process.
+        let has_no_new_writes = self.scene.members.is_some() || primary.follows(PARKED);
+        let is_open = has_no_new_writes && self.has_restarted(self.addr) && !primary.is_linked();
+        if !is_open || self.has_running_member(primary) {
+            return None;
+        }
+
+        let covered = |own: &str| {
+            self.answering().filter(|(other, _)| self.prove(own, other).is_some()).count()
+        };
+        let later = self.answering().filter(|(addr, state)| {
+            self.may_take_over_from_file(addr, state)
+                && self.is_later_than_primary(addr)
+                && self.covers_running_copies(addr)
+                && !(self.scene.is_strict && self.unordered_member(addr).is_some())
+        });
+        later.map(|(addr, _)| addr).max_by_key(|addr| covered(addr))
+    }
+
+    fn may_take_over_from_file(&self, addr: &str, state: &ServerState) -> bool {
+        self.has_restarted(addr)
+            && self.lineage().server(addr).standing == Standing::Copy
+            && !self.lineage().is_incomplete(addr)
+            && !(state.is_loading || state.is_linked())
+            && state.priority != 0
+    }
+
+    fn is_later_than_primary(&self, addr: &str) -> bool {
+        self.prove(self.addr, addr).is_none()
+            && (self.prove(addr, self.addr).is_some() || self.has_better_file(addr, self.addr))
+    }
+
+    fn covers_running_copies(&self, own: &str) -> bool {
+        self.answering().all(|(other, _)| {
+            let is_running_copy = !self.has_restarted(other)
+                && self.lineage().server(other).standing == Standing::Copy
+                && self.extent(other).is_some();
+            !is_running_copy || self.prove(own, other).is_some()
+        })
+    }
+
+    /// INVARIANT W-6. That only decides who serves: the other server is kept.
+    fn has_better_file(&self, own: &str, other: &str) -> bool {
+        self.was_member(own)
+            && self.is_intact(own)
+            && !self.is_intact(other)
+            && self.state(own).is_some_and(|state| state.loaded_keys() > 0)
+    }
+
+    /// A member with keys of which nothing shows that `own` has its writes.
+    pub(crate) fn unordered_member(&self, own: &str) -> Option<&str> {
+        let primary = self.state(self.addr)?;
+        let others = self.other_members().map(|(addr, _)| addr.as_str());
+        others.chain([self.addr]).find(|other| {
+            let has_own_keys =
+                |state: &ServerState| state.keys > 0 && !state.replicates(self.addr, primary);
+            *other != own
+                && self.state(other).is_some_and(has_own_keys)
+                && self.prove(own, other).is_none()
+                && !self.has_better_file(own, other)
+        })
+    }
+
+    /// Whether another server has, or may well have, data of the group that the changed primary lacks.
+    pub(super) fn outranks(&self, addr: &str, other: &ServerState, primary: &ServerState) -> bool {
+        #[cfg(feature = "sim")]
+        if crate::sim::has_defect(crate::sim::Defect::TrustedAddress) {
+            return false;
+        }
+        let standing = self.lineage().server(addr).standing;
+        // If the primary is linked, another program has swapped the roles, and the primary has copied that server since.
+        let has_same_data = other.replicates(self.addr, primary)
+            || (primary.is_linked()
+                && primary.history.is_some()
+                && primary.history == other.history);
+        if other.keys == 0
+            || standing == Standing::Released
+            || has_same_data
+            || self.prove(self.addr, addr).is_some()
+        {
+            return false;
+        }
+
+        match (self.extent(addr), self.lineage().extent(primary)) {
+            (Some(theirs), Some(ours)) => ours.offset < theirs.offset,
+            (Some(_), None) => !self.may_have_writes_of(addr, other),
+            (None, _) => {
+                let is_own = other.history == primary.history || other.is_linked();
+                standing.is_covered() && !is_own && self.is_distrusted_beside(other, primary)
+            }
+        }
+    }
+
+    /// Whether a primary without a replication id serves, although nothing proves that it has the stream of a replica.
+    fn may_have_writes_of(&self, addr: &str, other: &ServerState) -> bool {
+        // INVARIANT W-5: a replica with all known writes is safer than a file of unknown size.
+        let has_successor = self.scene.is_guarded
+            && self.recent().is_some()
+            && !self.has_run_between(self.addr)
+            && self.choose(&PrimaryState::Lost).is_ok_and(|best| self.is_caught_up(&best.addr));
+        let is_long_enough = self.reaches_stream_of(addr)
+            || self.covered_file(addr).is_some_and(|covered| self.fits(addr, other, &covered));
+        // An append-only file is newer than the snapshot that the other server has loaded.
+        let has_old_snapshot = self.has_restarted(addr) && self.is_intact(self.addr);
+        let is_unrelated = self.lineage().server(addr).standing == Standing::Kept;
+        has_old_snapshot || (is_long_enough && (is_unrelated || !has_successor))
+    }
+
+    /// INVARIANT W-2: an empty or much smaller primary needs an operator. An intact file may have far fewer keys than an older copy.
+    fn is_distrusted_beside(&self, copy: &ServerState, primary: &ServerState) -> bool {
+        if self.lineage().impostor.is_some() {
+            return true;
+        }
+        let has_kept_data = if self.has_restarted(self.addr) {
+            self.has_known_writes(primary) || (self.is_intact(self.addr) && primary.keys > 0)
+        } else {
+            self.lineage().extent(primary).is_some()
+        };
+        !has_kept_data && is_clearly_more(copy.keys, primary.loaded_keys())
+    }
+}
+
+/// Whether two new processes may soon have deleted the same keys, which makes their files comparable.
+fn deletes_expired_keys(member: &ServerState, primary: &ServerState) -> bool {
+    let is_deleting = |state: &ServerState| state.link.is_none() && state.uptime < EXPIRY_TIME;
+    member.expired_keys != primary.expired_keys
+        && member.aof_bytes.is_some()
+        && (is_deleting(member) || is_deleting(primary))
+}

@@ -1,0 +1,98 @@
+//! Notes the sizes of the append-only files of a group, while its primary serves.
+
+use super::Comparing;
+use crate::product::failover::lineage::files::{FileRecord, FileSize, FileSizes};
+use crate::product::failover::{ReplicaState, Sight};
+use crate::product::server_state::ServerState;
+
+impl Comparing<'_> {
+    pub(super) fn note_files(
+        &mut self,
+        primary: &ServerState,
+        replicas: &[(String, ReplicaState)],
+    ) {
+        let servers = &self.scene.group.servers;
+        self.lineage.files.retain(|addr, _| servers.iter().any(|server| server.addr == *addr));
+        // ORDER: the records come last, because they show which files were replaced.
+        if self.has_new_file(self.addr) {
+            for known in self.lineage.servers.values_mut() {
+                known.file_sizes = None;
+                known.left_at = None;
+            }
+        }
+        for (addr, verdict) in replicas {
+            self.note_sizes(addr, verdict, primary);
+            self.note_absence(addr, verdict, primary);
+        }
+        self.record_file(self.addr);
+        for (addr, _) in replicas.iter().filter(|(_, verdict)| verdict.is_connected()) {
+            self.record_file(addr);
+        }
+    }
+
+    /// After a full synchronization, the disk has the earlier file until its rewrite has ended. The stored sizes are right for that.
+    fn has_new_file(&self, addr: &str) -> bool {
+        let record = self.state(addr).zip(self.lineage.files.get(addr));
+        self.scene.recents.has_current_file(addr)
+            && !record.is_some_and(|(state, record)| record.is_file_of(state))
+    }
+
+    fn record_file(&mut self, addr: &str) {
+        let Some(state) = self.state(addr) else { return };
+        let files = &mut self.lineage.files;
+        if self.scene.recents.has_current_file(addr) {
+            let next = FileRecord::next(files.get(addr), state);
+            files.extend(next.map(|record| (addr.to_owned(), record)));
+        } else if let Some(record) = files.get_mut(addr) {
+            record.is_outdated = true;
+            record.is_rewriting = true;
+        }
+    }
+
+    /// Notes which size of a replica's file has the same writes as which size of the primary's.
+    fn note_sizes(&mut self, addr: &str, verdict: &ReplicaState, primary: &ServerState) {
+        if !verdict.is_connected() {
+            return;
+        }
+        let recents = self.scene.recents;
+        let are_current = recents.has_current_file(addr) && recents.has_current_file(self.addr);
+        let has_new_file = self.has_new_file(addr);
+        let current = self.state(addr).and_then(|replica| FileSizes::of(primary, replica));
+        let Some(known) = self.lineage.servers.get_mut(addr) else { return };
+        if has_new_file {
+            known.file_sizes = None;
+        }
+        let Some(current) = current else { return };
+        if !are_current {
+            return;
+        }
+        known.file_sizes = Some(match known.file_sizes {
+            Some(stored) => {
+                known.has_uneven_files |= stored.have_grown_unevenly(current);
+                stored.or_later(current)
+            }
+            None => current,
+        });
+    }
+
+    /// Notes the size of the primary's file from which on a server gets no writes, unless it replaces its own file.
+    fn note_absence(&mut self, addr: &str, verdict: &ReplicaState, primary: &ServerState) {
+        let is_absent = match (self.scene.sight)(addr) {
+            Sight::Unasked => return,
+            Sight::Silent(_) => {
+                let followers = self.answering().filter(|(_, state)| state.follows(self.addr));
+                primary.replicas.len() <= followers.count()
+            }
+            // Without the history, it cannot continue where it has stopped.
+            Sight::Answer(_) => !verdict.is_connected() && self.extent(addr).is_none(),
+        };
+        let has_current_file = self.scene.recents.has_current_file(self.addr);
+        let Some(known) = self.lineage.servers.get_mut(addr) else { return };
+        known.left_at = match FileSize::of(primary) {
+            Some(size) if is_absent && has_current_file && known.standing.is_covered() => {
+                Some(known.left_at.unwrap_or(size))
+            }
+            _ => None,
+        };
+    }
+}

@@ -1,0 +1,121 @@
+//! The proof from a file that has each write, and what is known of the file of a single server.
+
+use crate::product::failover::lineage::files::FileSize;
+use crate::product::failover::lineage::{Standing, is_clearly_more};
+use crate::product::failover::observe::Comparing;
+use crate::product::failover::recent::Measurement;
+
+impl Comparing<'_> {
+    pub(super) fn covers_by_disk(&self, own: &str, other: &str) -> bool {
+        self.has_acknowledged_writes_on_disk(own) && self.is_of_group(other)
+    }
+
+    /// Whether a restarted server has loaded all acknowledged writes (INVARIANT I-9).
+    pub(crate) fn has_acknowledged_writes_on_disk(&self, addr: &str) -> bool {
+        let lineage = self.lineage();
+        let Some(record) = lineage.files.get(addr) else { return false };
+        self.was_member(addr)
+            && self.scene.members.as_ref().and_then(|all| all.get(addr)) == Some(&record.run_id)
+            && record.has_each_write
+            && self.is_intact(addr)
+            && !lineage.is_incomplete(addr)
+            && !self.is_much_smaller_than_members(addr)
+            && lineage.restores_until.is_none()
+    }
+
+    /// Whether the address is in the in-sync set, and no other process of the primary was accepted since that was stored.
+    pub(crate) fn was_member(&self, addr: &str) -> bool {
+        let Some(members) = &self.scene.members else { return false };
+        members.contains_key(addr)
+            && members.get(self.addr) == Some(&self.lineage().run_id)
+            && (addr == self.addr || self.lineage().server(addr).standing == Standing::Copy)
+    }
+
+    /// INVARIANT W-2: a file can be intact by its size, and still be the wrong one.
+    fn is_much_smaller_than_members(&self, addr: &str) -> bool {
+        let keys = |addr: &str| self.state(addr).map_or(0, |state| state.loaded_keys());
+        let mut members = self.scene.members.iter().flatten();
+        keys(addr) == 0 || members.any(|(other, _)| is_clearly_more(keys(other), keys(addr)))
+    }
+
+    /// Whether a restarted server has loaded its recorded file, and at least the recorded size. That size lags, so an intact
+    /// file may still lack writes.
+    pub(crate) fn is_intact(&self, addr: &str) -> bool {
+        let Some((file, recorded)) = self.first_file(addr).zip(self.recorded_size(addr)) else {
+            return false;
+        };
+        self.has_restarted(addr)
+            && !self.scene.recents.has_followed(addr)
+            && !self.lineage().files.get(addr).is_some_and(|record| record.is_outdated)
+            && file.size.contains(recorded)
+    }
+
+    /// Whether the file of a server was not replaced since it was recorded.
+    pub(super) fn has_recorded_file(&self, addr: &str) -> bool {
+        let Some((file, recorded)) = self.first_file(addr).zip(self.recorded_size(addr)) else {
+            return false;
+        };
+        file.size.is_same_file(recorded, file.deletions > 0)
+    }
+
+    fn recorded_size(&self, addr: &str) -> Option<FileSize> {
+        let lineage = self.lineage();
+        if !lineage.files.is_empty() {
+            return lineage.files.get(addr).map(|record| record.size);
+        }
+        // Version 0.4.0 has only stored pairs of sizes.
+        if addr == self.addr {
+            return lineage.servers.values().find_map(|known| Some(known.file_sizes?.of_primary()));
+        }
+        Some(lineage.servers.get(addr)?.file_sizes?.of_replica())
+    }
+
+    /// Whether an earlier process that no leader has accepted has changed the file. Its writes may hide what the file lacked.
+    pub(crate) fn has_run_between(&self, addr: &str) -> bool {
+        let Some(state) = self.state(addr) else { return false };
+        let impostor = self.lineage().impostor.as_ref();
+        let was_other_rejected =
+            addr == self.addr && impostor.is_some_and(|impostor| impostor.run_id != state.run_id);
+        let writer = self.scene.recents.earlier_writer(addr);
+        let has_other_writer = writer.is_some_and(|id| id != self.lineage().run_id_of(addr));
+        self.has_restarted(addr) && (was_other_rejected || has_other_writer)
+    }
+
+    /// The earliest known size of the file of a server. It may include later writes.
+    pub(super) fn first_file(&self, addr: &str) -> Option<Measurement> {
+        let state = self.state(addr)?;
+        if let Some(file) = self.untouched_file(addr) {
+            return Some(file);
+        }
+        // Otherwise its memory has other data than its file.
+        if self.scene.recents.has_current_file(addr) { Measurement::of(state) } else { None }
+    }
+
+    /// The file of a server with the writes of the group, and at most the deletions of expired keys.
+    pub(super) fn untouched_file(&self, addr: &str) -> Option<Measurement> {
+        let recents = self.scene.recents;
+        let state = self.state(addr)?;
+        if self.has_restarted(addr) {
+            return recents.loaded_file(addr);
+        }
+        let is_running_copy = addr != self.addr
+            && recents.has_current_file(addr)
+            && state.link.is_some()
+            && self.last_offset(addr).is_some();
+        let current = Measurement { size: FileSize::of(state)?, deletions: 0, keys: state.keys };
+        is_running_copy.then_some(current)
+    }
+
+    /// The size of a file that was measured before anything was added to it.
+    pub(super) fn exact_file(&self, addr: &str) -> Option<FileSize> {
+        let file = self.untouched_file(addr)?;
+        (file.deletions == 0 && !self.has_run_between(addr)).then_some(file.size)
+    }
+
+    /// The current file of a restarted server that has only deleted expired keys.
+    pub(super) fn file_with_deletions(&self, addr: &str) -> Option<Measurement> {
+        let state = self.state(addr)?;
+        let is_untouched = self.has_restarted(addr) && self.untouched_file(addr).is_some();
+        if is_untouched && state.has_deleted { Measurement::of(state) } else { None }
+    }
+}

@@ -1,0 +1,120 @@
+//! Where the process at an address has its data from: the file that it has loaded, or the snapshot of a primary.
+
+use crate::product::failover::lineage::files::FileSize;
+use crate::product::server_state::ServerState;
+
+/// The size of an append-only file that no client has added to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Measurement {
+    pub(crate) size: FileSize,
+    /// The expired keys whose deletions are a part of that size. Their bytes are unknown.
+    pub(crate) deletions: u64,
+    /// The keys before these deletions.
+    pub(crate) keys: u64,
+}
+
+impl Measurement {
+    /// The current file of a process that has loaded it.
+    pub(crate) fn of(state: &ServerState) -> Option<Self> {
+        if state.is_loading {
+            return None;
+        }
+        let mut size = FileSize::of(state)?;
+        if !state.software.has_files_in_parts() {
+            // It reports the whole file as its base.
+            size.base = 0;
+        }
+        let deletions = if state.has_deleted { state.expired_keys.max(1) } else { 0 };
+        Some(Self { size, deletions, keys: state.loaded_keys() })
+    }
+}
+
+/// What is known of the process at an address.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Source {
+    run_id: String,
+    /// The size of its files while it was loading them.
+    loading_bytes: Option<u64>,
+    has_loaded: bool,
+    /// Its file when it was first seen, if that was before its first write.
+    pub(super) loaded: Option<Measurement>,
+    /// It has been connected to a primary, so it may have replaced the data of its file.
+    pub(super) has_followed: bool,
+    /// It has changed its file, or may have.
+    has_written: bool,
+    /// The run id of the last earlier process at this address that had done so.
+    pub(super) earlier_writer: Option<String>,
+    /// After a full synchronization, its disk has the earlier file until a rewrite has ended. INFO reports the size of that file.
+    pub(super) has_current_file: bool,
+    /// At its last answer, it was a primary or a connected replica.
+    was_attached: bool,
+    history: Option<String>,
+    /// The address from which this process has received the id with a snapshot.
+    pub(super) primary: Option<String>,
+    /// Its possible writes, and the first offset at which it had so many.
+    pub(super) writes: Option<(u64, u64)>,
+}
+
+impl Source {
+    pub(super) fn note(&mut self, state: &ServerState) {
+        if self.run_id != state.run_id {
+            let earlier = std::mem::take(self);
+            self.earlier_writer =
+                if earlier.has_written { Some(earlier.run_id) } else { earlier.earlier_writer };
+            self.run_id.clone_from(&state.run_id);
+            self.history.clone_from(&state.history);
+        }
+        self.note_history(state);
+        self.note_load(state);
+        self.note_file(state);
+    }
+
+    fn note_history(&mut self, state: &ServerState) {
+        if self.history != state.history {
+            self.history.clone_from(&state.history);
+            self.primary = match &state.link {
+                Some(link) if state.branch.is_none() => Some(link.primary.clone()),
+                _ => None,
+            };
+            self.writes = None;
+        }
+        if state.is_loading {
+            self.writes = None;
+        } else if self.writes.map(|(count, _)| count) != state.possible_writes {
+            self.writes = state.possible_writes.map(|count| (count, state.offset));
+        }
+    }
+
+    fn note_load(&mut self, state: &ServerState) {
+        self.has_followed |= state.link.as_ref().is_some_and(|link| link.down_for.is_some());
+        if state.is_loading {
+            // A later load is that of a snapshot.
+            self.has_followed |= self.has_loaded && state.link.is_some();
+            self.loading_bytes = self.loading_bytes.or(state.loading_bytes);
+            return;
+        }
+
+        let has_executed = state.possible_writes != Some(0);
+        self.has_written |= has_executed || state.has_deleted || self.has_followed;
+        if std::mem::replace(&mut self.has_loaded, true) {
+            return;
+        }
+        let Some(current) = Measurement::of(state) else { return };
+        if let Some(bytes) = self.loading_bytes {
+            let size = FileSize { bytes, ..current.size };
+            self.loaded = Some(Measurement { size, deletions: 0, ..current });
+        } else if !has_executed {
+            self.loaded = Some(current);
+        }
+    }
+
+    /// INFO does not say why a rewrite runs. One that is found right after a connection may be the first.
+    fn note_file(&mut self, state: &ServerState) {
+        let is_syncing = state.link.as_ref().is_some_and(|link| link.is_syncing);
+        let may_be_first_rewrite =
+            state.is_rewriting && !(self.has_current_file && self.was_attached);
+        self.has_current_file =
+            state.aof_bytes.is_some() && !state.is_loading && !is_syncing && !may_be_first_rewrite;
+        self.was_attached = state.link.is_none() || state.is_linked();
+    }
+}

@@ -1,0 +1,194 @@
+//! The servers of a group and the dashboard stop together, and keys expire before the servers start again, parked.
+
+use std::fs;
+
+use integration::redis_server::RedisOptions;
+use integration::{DEADLINE, Deadline, KeywayDashboard, KeywayProxy, RedisServer, wait_until};
+use serde_json::json;
+
+use super::power_failures::shorten_file;
+use super::scene::{Scene, ask};
+
+const VERSIONS: [fn(RedisOptions) -> RedisOptions; 3] =
+    [RedisOptions::redis7, RedisOptions::redis8, RedisOptions::valkey];
+
+/// For how long the keys with a deadline live, in milliseconds.
+const LIFE_MS: u64 = 2000;
+
+struct Site {
+    scene: Scene,
+    server: RedisOptions,
+}
+
+impl Site {
+    fn start(version: fn(RedisOptions) -> RedisOptions, fsync: &str) -> Self {
+        let server = version(RedisServer::options()).recording_syncs();
+        let server = server.option("appendonly", "yes").option("appendfsync", fsync);
+        let servers = [server.clone(), server.clone()];
+        let scene = Scene::of_servers("on", "10m", KeywayProxy::options(), servers);
+        let site = Self { scene, server };
+        site.wait_recorded();
+        site
+    }
+
+    /// Waits until the leader has stored the files of the first group, after the first rewrite of the replica.
+    fn wait_recorded(&self) {
+        wait_until("the leader has stored the sizes of the files", DEADLINE, || {
+            let path = self.scene.dir.path().join("keyway/codis-demo.dashboard/keyway.tree");
+            let store = fs::read_to_string(path).unwrap();
+            let is_stored = store.matches(r#"\"file_sizes\":{"#).count() == 2
+                && !store.contains(r#"\"is_rewriting\":true"#);
+            is_stored.then_some(()).ok_or(store)
+        });
+    }
+
+    fn wait_synced(&self) {
+        wait_until("the disks have all writes", DEADLINE, || {
+            let bytes: u64 = self.scene.servers[..2].iter().map(RedisServer::unsynced_bytes).sum();
+            (bytes == 0).then_some(()).ok_or(bytes)
+        });
+    }
+
+    fn write_expiring_keys(&self) {
+        let lines = (0..50).map(|number| format!("SET {{x}}session:{number} 1 PX {LIFE_MS}"));
+        let replies = self.scene.send(&Vec::from_iter(lines).join(";")).read_replies(50);
+        assert!(replies.ends_with(b"+OK\r\n"));
+    }
+
+    fn count(&self, times: usize) -> u64 {
+        let mut client = self.scene.send(&vec!["INCR {x}count"; times].join(";"));
+        let replies = String::from_utf8(client.read_replies(times)).unwrap();
+        replies.trim_end().rsplit(':').next().unwrap().parse().unwrap()
+    }
+
+    /// Starts the stopped servers, and the dashboard when their keys have expired. Returns the counter when all has healed.
+    fn start_again(&mut self) -> u64 {
+        for stopped in &mut self.scene.servers[..2] {
+            stopped.restart_with(|_| self.server.clone().parked());
+        }
+        (0..2).for_each(|server| self.scene.wait_reply(server, "EXISTS {x}session:49", ":0"));
+        self.scene.restart_dashboard();
+        wait_until("one server follows the other one", DEADLINE, || {
+            let is_connected = |server: &RedisServer| {
+                server.info("replication", "master_link_status").as_deref() == Some("up")
+            };
+            let is_healed = self.scene.servers[..2].iter().any(is_connected);
+            is_healed.then_some(()).ok_or_else(|| self.scene.dashboard.product())
+        });
+        self.scene.served("INCRBY {x}count 0")[1..].parse().unwrap()
+    }
+
+    fn drill(&self) -> String {
+        self.scene.dashboard.expect(&json!({"order": "drill", "group": 1})).to_string()
+    }
+}
+
+#[test]
+fn the_longer_file_serves_although_keys_have_expired() {
+    for (version, shortened) in VERSIONS.into_iter().zip([0, 1, 0]) {
+        let mut site = Site::start(version, "everysec");
+        site.write_expiring_keys();
+        site.scene.dashboard.kill();
+        let count = site.count(100);
+        site.scene.servers[..2].iter_mut().for_each(RedisServer::request_stop);
+        site.scene.servers[..2].iter_mut().for_each(RedisServer::wait_exit);
+        shorten_file(&site.scene.servers[shortened]);
+        assert_eq!(site.start_again(), count);
+    }
+}
+
+#[test]
+fn after_an_orderly_shutdown_the_outdated_replica_follows_although_it_has_more_keys() {
+    for version in VERSIONS {
+        let mut site = Site::start(version, "everysec");
+        let keys = Vec::from_iter((0..200).map(|number| format!("{{x}}{number}")));
+        assert_eq!(site.scene.ask(&format!("MSET {} 1", keys.join(" 1 "))), "+OK");
+        site.write_expiring_keys();
+        let order = json!({"order": "maintain", "addr": site.scene.servers[1].addr()});
+        site.scene.dashboard.expect(&order);
+        site.scene.servers[1].request_stop();
+        site.scene.servers[1].wait_exit();
+        assert_eq!(site.scene.served(&format!("DEL {}", keys.join(" "))), ":200");
+        let count = site.count(30);
+        site.scene.dashboard.kill();
+        site.scene.servers[0].request_stop();
+        site.scene.servers[0].wait_exit();
+        assert_eq!(site.start_again(), count);
+        assert_eq!(site.scene.ask("EXISTS {x}0"), ":0");
+    }
+}
+
+#[test]
+fn a_replica_with_fsync_always_only_joins_after_its_first_rewrite() {
+    let mut site = Site::start(RedisOptions::redis7, "always");
+    // Its rewrite needs a second for each key.
+    let slow = site.server.clone().parked().option("rdb-key-save-delay", "1000000");
+    let keys = Vec::from_iter((0..200).map(|number| format!("{{x}}{number}")));
+    assert_eq!(site.scene.ask(&format!("MSET {} 1", keys.join(" 1 "))), "+OK");
+    site.scene.servers[1].restart_with(|_| slow);
+    site.scene.wait_problem("group 1 has no in-sync replica");
+    let replica = &site.scene.servers[1];
+    wait_until("it has followed for longer than a join takes", DEADLINE, || {
+        let seconds = replica.info("persistence", "aof_current_rewrite_time_sec").unwrap();
+        (seconds.parse::<i64>().unwrap() >= 5).then_some(()).ok_or(seconds)
+    });
+    assert!(
+        !site.scene.dashboard.product().unwrap()["in_sync"]
+            .to_string()
+            .contains(&replica.addr().to_string())
+    );
+    for line in ["rdb-key-save-delay 0", "appendonly no", "appendonly yes"] {
+        assert_eq!(ask(replica.client(), &format!("CONFIG SET {line}")), "+OK");
+    }
+    site.scene.wait_in_sync(1);
+}
+
+#[test]
+fn a_parked_server_can_be_added_as_a_primary() {
+    let dir = tempfile::TempDir::new().unwrap();
+    let server = RedisServer::options().parked().start();
+    let dashboard = KeywayDashboard::in_directory(dir.path());
+    dashboard.add_servers(&[server.addr()]);
+    assert_eq!(crate::scene::proxy_of(&dashboard).client().served(&["SET", "key", "1"]), "+OK\r\n");
+}
+
+mod smoke {
+    use super::*;
+
+    /// Cuts the power at a moment when the last write is on no disk, if there is one. Returns the acknowledged counter.
+    fn lose_power_after_write(site: &mut Site, awaits_unsynced: bool) -> u64 {
+        site.scene.dashboard.kill();
+        let end = Deadline::after(DEADLINE);
+        loop {
+            let count = site.count(30);
+            let servers = &mut site.scene.servers[..2];
+            servers.iter_mut().for_each(RedisServer::freeze);
+            if !awaits_unsynced || servers.iter().all(|server| server.unsynced_bytes() > 0) {
+                servers.iter_mut().for_each(RedisServer::lose_power);
+                return count;
+            }
+            assert!(end.remaining().is_some(), "each write was on a disk at once");
+            servers.iter_mut().for_each(RedisServer::thaw);
+        }
+    }
+
+    #[test]
+    fn a_power_failure_of_all_servers_only_loses_writes_without_fsync_always() {
+        let check = |version, fsync: &str, forecast: &str| {
+            let mut site = Site::start(version, fsync);
+            site.wait_synced();
+            assert!(site.drill().contains(forecast), "{}", site.drill());
+            site.write_expiring_keys();
+            let is_lossy = fsync == "everysec";
+            let count = lose_power_after_write(&mut site, is_lossy);
+            assert_eq!(site.start_again() < count, is_lossy, "{fsync}");
+        };
+        std::thread::scope(|scope| {
+            for version in VERSIONS {
+                scope
+                    .spawn(move || check(version, "always", "no acknowledged write would be lost"));
+            }
+            check(RedisOptions::redis7, "everysec", "up to 2 seconds (appendfsync everysec)");
+        });
+    }
+}
