@@ -52,6 +52,8 @@ class Machines:
     def __init__(self, case, template, hosts):
         self.case, self.template, self.numbers, self.dir = case, template, hosts, case.dir / "machines"
         self.dir.mkdir()
+        # By host: how it is started, and the shell that runs it.
+        self.starts, self.shells = {}, {}
         library, outside = ctypes.CDLL(None), os.open("/proc/thread-self/ns/net", os.O_RDONLY)
         case.addCleanup(os.close, outside)
         assert library.unshare(CLONE_NEWNET) == 0, "a private network needs root"
@@ -78,12 +80,18 @@ class Machines:
         options = ["--boot", "--register=no", "--keep-unit", "--resolv-conf=off", "--console=passive", f"--machine=keyway-{os.getpid()}-{number}"]
         command = ["systemd-nspawn", "--directory", root, *options, f"--network-namespace-path={network}"]
         variables = {"PATH": PATH, "GROUPS_OF_MACHINE": " ".join(map(str, self.control_groups(number)))}
-        shell = self.case.start(f"console of {host}", "sh", "-c", BOOT, "sh", *command, env=variables)
-        (self.dir / f"{host}.pid").write_text(str(shell.pid))
-        self.case.addCleanup(self.cut_power, host, shell)
+        self.starts[host] = lambda: self.case.start(f"console of {host}", "sh", "-c", BOOT, "sh", *command, env=variables)
+        self.switch_on(host)
         self.case.addCleanup(self.keep_journal, host)
         self.wait_started(host)
-        return lambda: self.cut_power(host, shell)
+        return lambda: self.cut_power(host)
+
+    def switch_on(self, host):
+        """Starts a machine that is off, with the files that it has."""
+        run("ip", "link", "set", f"port{self.numbers[host]}", "up")
+        self.shells[host] = self.starts[host]()
+        (self.dir / f"{host}.pid").write_text(str(self.shells[host].pid))
+        self.case.addCleanup(self.cut_power, host)
 
     def control_groups(self, number):
         """Each systemd needs its own."""
@@ -95,14 +103,21 @@ class Machines:
             self.case.addCleanup(wait_until, "the group is empty", lambda it=group: run("find", it, "-type", "d", "-delete") == "")
         return groups
 
-    def cut_power(self, host, shell):
-        if shell.poll() is None:
-            with contextlib.suppress(AssertionError):
-                # Without its link, no connection is closed.
-                run("ip", "link", "set", f"port{self.numbers[host]}", "down")
-                container = run("pgrep", "--parent", str(shell.pid)).strip()
-                os.kill(int(run("pgrep", "--parent", container)), signal.SIGKILL)
-            shell.wait(PATIENCE)
+    def cut_power(self, *hosts):
+        """All processes of these machines end at the same time."""
+        inits = []
+        for host in hosts:
+            if self.shells[host].poll() is None:
+                with contextlib.suppress(AssertionError):
+                    container = run("pgrep", "--parent", str(self.shells[host].pid)).strip()
+                    inits.append(int(run("pgrep", "--parent", container)))
+        # Without its link, no connection is closed.
+        commands = "".join(f"link set port{self.numbers[host]} down\n" for host in hosts)
+        run("ip", "-batch", "-", input=commands)
+        for init in inits:
+            os.kill(init, signal.SIGKILL)
+        for host in hosts:
+            self.shells[host].wait(PATIENCE)
 
     def keep_journal(self, host):
         """A failure shows it."""

@@ -31,6 +31,12 @@ class Values(Case):
     def test_a_release_that_may_be_old_keeps_its_errors(self):
         self.assertNotIn("server_failures", render({})["ConfigMap", "keyway-proxy"]["data"]["proxy.toml"])
 
+    def test_fsync_always_sets_all_that_its_guarantee_needs(self):
+        servers = render(with_valkey(VALUES, fsync="always"))["StatefulSet", "keyway-valkey-1"]
+        arguments = " ".join(servers["spec"]["template"]["spec"]["containers"][0]["args"])
+        for setting in ["--appendfsync always", "--no-appendfsync-on-rewrite no", "--io-threads 1"]:
+            self.assertIn(setting, arguments)
+
     def test_values_that_cannot_work_are_refused(self):
         for values, reason in [
             ({"dashboard": {"replicas": 3}}, "several dashboards need dashboard.coordinator"),
@@ -41,6 +47,8 @@ class Values(Case):
             ({"valkey": {"enable": True}}, "'enable' not allowed"),
             ({"valkey": {"maxmemory": "4Gi"}}, "does not match pattern"),
             (with_valkey(VALUES, replicas=0) | {"highAvailability": True}, "needs valkey.replicas"),
+            (with_valkey(VALUES, fsync="always", settings={"io-threads": 4}), "sets io-threads"),
+            (with_valkey(VALUES, fsync="always", settings={"appendonly": "no"}), "needs appendonly"),
             ({"highAvailability": True, "proxy": {"replicas": 1}}, "needs proxy.replicas"),
         ]:
             self.assertRaisesRegex(AssertionError, reason, render, values)

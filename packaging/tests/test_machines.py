@@ -168,10 +168,8 @@ class Upkeep(Case):
         replica.connection_pool.disconnect()
         for host in (ONE, TWO, THREE):
             self.machines.ssh(host, "systemctl start keyway-serve")
-        # The age of a restarted replica is unknown, so the operator decides.
-        remedy = f"keyway admin promote rediss://{TWO}:6382"
-        wait_until("the problem has its remedy", lambda: remedy in self.machines.shell("keyway admin status"))
-        self.follow(f"{remedy} --force\n")
+        # The intact file of the replica beats the lost one.
+        self.writer.wait_for_progress()
         self.follow(commands("machines", "Reboot a machine")[0].splitlines()[-1] + "\n")
 
     def upgrade(self):

@@ -28,8 +28,8 @@ use anyhow::Result;
 
 use self::directory::Directory;
 pub(crate) use self::host::Host;
-pub(crate) use self::site::Program;
 use self::site::Site;
+pub(crate) use self::site::{Fsync, Program};
 use crate::cli::SetupArgs;
 
 /// Returns the text for the operator.

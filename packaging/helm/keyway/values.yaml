@@ -111,6 +111,8 @@ valkey:
   # Such as `4gb`. Empty: half of the memory limit of the pod, or else of its request, which leaves room for forks.
   # Servers that run without `maxmemory`, or find existing volumes, only get it from this value.
   maxmemory: ""
+  # `always`: with durable writes, a power failure of all nodes loses no acknowledged write. Writes are slower.
+  fsync: everysec
   # Any settings of Valkey.
   settings: { appendonly: "yes", repl-ping-replica-period: 1 }
   resources:

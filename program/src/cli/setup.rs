@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::values;
-use crate::setup::{Host, Program};
+use crate::setup::{Fsync, Host, Program};
 
 /// Write the certificates, settings and services for three or more machines
 ///
@@ -35,6 +35,10 @@ pub(crate) struct SetupArgs {
     /// The keys are a cache: full servers evict them, and nothing is saved
     #[arg(long)]
     pub(crate) cache: bool,
+    /// When the servers write to their disks. With `always`, a power failure of all machines loses no
+    /// acknowledged write, and writes are slower [default: everysec]
+    #[arg(long, value_name = "WHEN")]
+    pub(crate) fsync: Option<Fsync>,
     /// The program of the servers [default: redis]
     #[arg(long, value_name = "NAME")]
     pub(crate) server: Option<Program>,

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use anyhow::Result;
 
 use super::Host;
-use super::site::{Machine, Program, Site};
+use super::site::{Fsync, Machine, Program, Site};
 
 /// The content of each file, by its path in the directory.
 pub(super) type Files = BTreeMap<String, String>;
@@ -16,6 +16,20 @@ const BACKUP_TIMES: [&str; 2] = ["03:00", "05:00"];
 
 /// For the unit of a cache's server.
 const WITHOUT_SNAPSHOT: &str = "# A synchronization may have left a snapshot, whose keys are outdated.\nExecStartPre=rm -f dump.rdb\n";
+
+/// For the unit of any other server.
+const PARKED_START: &str = "\
+# So does a primary with an append-only file. It would delete its expired keys, which hides whether the file has lost its end.
+ExecStartPre=sh -c '[ ! -e appendonlydir ] && [ ! -e appendonly.aof ] || echo replicaof 127.0.0.1 0 >role.conf'
+";
+
+/// For `server.conf`.
+const FSYNC_ALWAYS: &str = "\
+# A power failure loses no acknowledged write. With other values of these three settings, a server can reply before its fsync.
+appendfsync always
+no-appendfsync-on-rewrite no
+io-threads 1
+";
 
 /// For `keyway.toml`, unless the site is a cache. The hold must stay below the `tcp-ut` of the load balancer.
 const PATIENT_FAILOVER: &str = "\
@@ -170,7 +184,7 @@ fn of_machine(
         ("UNITS", format!("{local} keyway-serve.service{timer}")),
         ("LOCAL_UNITS", local),
         ("PROGRAMS", values.fill("keyway @SERVER@-server @SERVER@-cli") + etcd),
-        ("BEFORE_START", if site.is_cache { WITHOUT_SNAPSHOT } else { "" }.to_owned()),
+        ("BEFORE_START", if site.is_cache { WITHOUT_SNAPSHOT } else { PARKED_START }.to_owned()),
         ("BACKUP_TIME", backup_time.unwrap_or_default().to_owned()),
     ]);
     let (own, of_servers) = match site.is_cache {
@@ -182,6 +196,11 @@ fn of_machine(
     };
     let mut settings = values.fill(template!("keyway.toml")) + own + &logins(site);
     let mut server_settings = values.fill(template!("server.conf")) + of_servers;
+    server_settings += match site.fsync {
+        Some(Fsync::Always) => FSYNC_ALWAYS,
+        Some(Fsync::Everysec) => "appendfsync everysec\n",
+        None => "",
+    };
     if site.has_failover_settings() {
         server_settings += QUICK_CRASH;
         if !site.is_cache {

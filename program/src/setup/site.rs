@@ -29,6 +29,14 @@ pub(crate) enum Program {
     Valkey,
 }
 
+/// The `appendfsync` of the servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Fsync {
+    Everysec,
+    Always,
+}
+
 /// The content of `site.toml`. All other files follow from it, except the key of the authority.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -39,6 +47,9 @@ pub(super) struct Site {
     pub(super) replicas: u16,
     pub(super) is_cache: bool,
     pub(super) program: Program,
+    /// `None`: the default of the servers, or what an operator has written into their settings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) fsync: Option<Fsync>,
     pub(super) balancers: Vec<Host>,
     /// The URLs of servers that have their own passwords.
     pub(super) existing: Vec<String>,
@@ -86,6 +97,7 @@ impl Site {
             replicas: 1,
             is_cache: args.cache,
             program: Program::Redis,
+            fsync: None,
             balancers: vec!["127.0.0.1".parse().map_err(anyhow::Error::msg)?],
             existing: Vec::new(),
             server_password: password()?,
@@ -144,6 +156,11 @@ impl Site {
         self.memory = args.memory.unwrap_or(self.memory);
         ensure!(self.memory >= MEMORY_MIN, "--memory needs a unit, and at least 16mb");
         self.program = args.server.unwrap_or(self.program);
+        ensure!(
+            !self.is_cache || args.fsync.is_none(),
+            "a cache saves nothing, so --fsync has no effect"
+        );
+        self.fsync = args.fsync.or(self.fsync);
         if !args.balancer.is_empty() && args.balancer != self.balancers {
             self.balancers.clone_from(&args.balancer);
             self.machines.iter_mut().for_each(|machine| machine.identity.certificate.clear());

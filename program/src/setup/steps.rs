@@ -137,7 +137,8 @@ impl Run<'_> {
                 "for host in {}; do keyway admin maintenance $host && ssh -t $host sudo systemctl restart 'keyway-server@*' && keyway admin apply {dir}/groups.toml --yes --wait || break; done",
                 Vec::from_iter(site.hosts().map(ToString::to_string)).join(" ")
             );
-            let restarts = (before.memory, before.program) != (site.memory, site.program);
+            let server_options = |site: &Site| (site.memory, site.program, site.fsync);
+            let restarts = server_options(before) != server_options(site);
             let has_new_servers = self.changed.iter().any(|path| path.ends_with("/own.key"));
             let applies = restarts || has_new_servers || self.has_changed("groups.toml");
             return vec![

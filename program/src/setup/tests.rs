@@ -235,6 +235,31 @@ fn only_the_server_of_a_cache_starts_without_its_snapshot() {
 }
 
 #[test]
+fn a_server_with_an_append_only_file_starts_parked() {
+    let unit = Scene::new("a b c").read("a/etc/systemd/system/keyway-server@.service");
+    let commands = unit.lines().filter_map(|line| line.strip_prefix("ExecStartPre="));
+    let script = Vec::from_iter(commands).join("\n");
+    for (file, role) in [("nothing", ""), ("appendonlydir", "replicaof 127.0.0.1 0\n")] {
+        let dir = TempDir::new().unwrap();
+        std::fs::write(dir.path().join(file), "").unwrap();
+        let mut shell = std::process::Command::new("sh");
+        assert!(shell.args(["-ec", &script]).current_dir(&dir).status().unwrap().success());
+        assert_eq!(std::fs::read_to_string(dir.path().join("role.conf")).unwrap(), role);
+    }
+}
+
+#[test]
+fn the_choice_of_fsync_is_kept_and_restarts_the_servers() {
+    let scene = Scene::new("a b c");
+    assert!(scene.run("--fsync always").unwrap().contains("systemctl restart 'keyway-server@*'"));
+    scene.run("d").unwrap();
+    let settings = "\nappendfsync always\nno-appendfsync-on-rewrite no\nio-threads 1\n";
+    assert!(scene.read("d/etc/keyway/server.conf").contains(settings));
+    let error = Scene::new("a b c --cache").run("--fsync always").unwrap_err();
+    assert!(error.contains("a cache saves nothing"), "{error}");
+}
+
+#[test]
 fn a_mistake_changes_nothing() {
     let scene = Scene::new("a b c --replicas 2");
     std::fs::write(scene.path("ca.key"), Scene::new("a b c").read("ca.key")).unwrap();

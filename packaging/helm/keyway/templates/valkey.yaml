@@ -11,6 +11,13 @@
 {{- $valkey := .Values.valkey }}
 {{- $tls := .Values.tls.servers }}
 {{- if and .Values.highAvailability (not (int $valkey.replicas)) }}{{ fail "highAvailability needs valkey.replicas of 1 or more" }}{{ end }}
+{{- $hasFile := has (toString (get ($valkey.settings | default dict) "appendonly")) (list "yes" "true") }}
+{{- /* With other values of these settings, a server can reply before its fsync. */}}
+{{- $fsync := ternary (dict "appendfsync" "always" "no-appendfsync-on-rewrite" "no" "io-threads" "1") (dict) (eq (toString $valkey.fsync) "always") }}
+{{- if and $fsync (not $hasFile) }}{{ fail "valkey.fsync=always needs appendonly in valkey.settings" }}{{ end }}
+{{- range $setting, $value := $fsync }}
+{{- if hasKey $valkey.settings $setting }}{{ fail (printf "valkey.fsync=always sets %s: remove it from valkey.settings" $setting) }}{{ end }}
+{{- end }}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-valkey-1" $name) }}
 {{- $maxmemory := $valkey.maxmemory }}
 {{- /* A limit could stop the writes of servers that run without one. Without access to the cluster, there may be such servers. */}}
@@ -30,7 +37,7 @@
 ---
 {{ include "keyway.budget" (list $ $component 1) }}
 ---
-# Each server starts as a primary with the data of its volume. The dashboard assigns the roles.
+# Each server starts with the data of its volume. The dashboard assigns the roles.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {{- include "keyway.metadata" (list $ $component (printf "-%s" $component)) | nindent 2 }}
@@ -62,7 +69,17 @@ spec:
         - name: valkey
           image: {{ quote $valkey.image }}
           {{- include "keyway.restrictions" $ | nindent 10 }}
+          {{- if $hasFile }}
+          # A server with an append-only file starts parked, until the dashboard has compared the files of its group. As a
+          # primary, it would delete its expired keys, which hides whether the file has lost its end.
+          command:
+            - sh
+            - -c
+            - '[ ! -e /data/appendonlydir ] || set -- "$@" --replicaof 127.0.0.1 0; exec valkey-server "$@"'
+            - sh
+          {{- else }}
           command: [valkey-server]
+          {{- end }}
           args:
             {{- $all := dict "bind" "0.0.0.0" "protected-mode" "no" "dir" "/data" "replica-announce-ip" $host }}
             {{- /* After a crash, the test of the memory would keep the port open for seconds, and delay the failover. */}}
@@ -70,6 +87,7 @@ spec:
             {{- if $.Values.auth.serverKey }}
             {{- $all = merge $all (dict "requirepass" "$(REDISCLI_AUTH)" "masterauth" "$(REDISCLI_AUTH)") }}
             {{- end }}
+            {{- $all = merge $all $fsync }}
             {{- with $maxmemory }}{{ $_ := set $all "maxmemory" . }}{{ end }}
             {{- if $tls }}
             {{- $all = merge $all (dict "port" "0" "tls-port" "6379" "tls-replication" "yes" "tls-cluster" "yes"
@@ -95,7 +113,7 @@ spec:
             {{- include "keyway.secrets" (list $ (dict "REDISCLI_AUTH" $.Values.auth.serverKey "SECOND_PASSWORD" $.Values.auth.secondServerKey)) | indent 12 }}
             {{- include "keyway.adminVariables" $ | indent 12 }}
           ports: [{ name: redis, containerPort: 6379 }]
-          # Every pod starts as a primary, so only the dashboard knows whether this process has the keys of its group.
+          # Only the dashboard knows whether this process has the keys of its group.
           # Updates and drains wait for that.
           readinessProbe:
             exec:
