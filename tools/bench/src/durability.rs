@@ -1,5 +1,6 @@
 //! The cost of durable writes: products with one primary and one replica, with the modes `off` and `on`, and one with two replicas.
 
+pub(crate) mod fsync;
 mod relay;
 
 use std::fmt::Write as _;
@@ -48,6 +49,7 @@ impl Product {
         programs: &Programs,
         mode: &str,
         (replicas, is_far): (usize, bool),
+        fsync: Option<&str>,
     ) -> Result<Self> {
         let dir = tempfile::tempdir().context("create a temporary directory")?;
         let keyway = std::path::absolute(&programs.proxy(TargetKind::Keyway)?.path)?;
@@ -70,9 +72,12 @@ impl Product {
         for addr in [primary].iter().chain(&replicas) {
             let listed = if is_far && *addr != primary { relay::start(*addr)? } else { *addr };
             let (port, announced) = (addr.port(), listed.port());
-            let line = format!(
+            let mut line = format!(
                 "--bind 127.0.0.1 --port {port} --save  --dbfilename {port}.rdb --repl-diskless-sync-delay 0 --replica-announce-port {announced}"
             );
+            if let Some(fsync) = fsync {
+                write!(line, " --appendonly yes --appenddirname {port} --appendfsync {fsync}")?;
+            }
             all.push(spawn(&format!("server-{port}"), &programs.redis_server.path, line)?);
             group.push(listed.to_string());
         }
@@ -165,7 +170,8 @@ pub(crate) fn measure(
     seconds: u32,
 ) -> Result<String> {
     let start = |is_far| {
-        let one = |mode, replicas| Product::start(processes, programs, mode, (replicas, is_far));
+        let one =
+            |mode, replicas| Product::start(processes, programs, mode, (replicas, is_far), None);
         anyhow::Ok([one("off", 1)?, one("on", 1)?, one("on", 2)?])
     };
     let (near, far) = (start(false)?, start(true)?);

@@ -148,6 +148,10 @@ struct Options {
     #[arg(long, conflicts_with_all = ["only", "targets", "baseline", "floors", "fills", "migration", "bulk_move", "unread", "instructions", "security", "operations"])]
     durability: bool,
 
+    /// With `--durability`: measure the cost of `appendfsync always`, on the disk of the temporary directory.
+    #[arg(long, requires = "durability")]
+    fsync: bool,
+
     /// Measure an import, a backup and a load instead, beside the synchronization of a replica.
     #[arg(long, conflicts_with_all = ["seconds", "only", "targets", "baseline", "floors", "fills", "migration", "bulk_move", "unread", "instructions", "security", "operations", "durability"])]
     keys: bool,
@@ -221,6 +225,9 @@ fn measure_keyway(options: &Options, processes: &Processes) -> Result<Option<Str
     let programs = || Programs::find(&[TargetKind::Keyway], &options.keyway);
     let Options { rounds, seconds, .. } = *options;
     Ok(Some(match () {
+        () if options.fsync => {
+            durability::fsync::measure(processes, &programs()?, rounds, seconds)?
+        }
         () if options.durability => durability::measure(processes, &programs()?, rounds, seconds)?,
         () if options.hot_reads => hot_reads::measure(processes, &programs()?, rounds, seconds)?,
         () if options.outages => {
