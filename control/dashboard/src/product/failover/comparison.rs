@@ -92,6 +92,8 @@ pub(crate) struct Comparison {
     pub(crate) extents: BTreeMap<String, Extent>,
     /// The servers that were not behind when the primary was last seen.
     pub(crate) current: BTreeSet<String>,
+    /// The addresses of the members of the in-sync set, also if they have restarted.
+    pub(crate) members: BTreeSet<String>,
     /// The members of the in-sync set that have all acknowledged writes: they have kept running, or had each on their disks.
     pub(crate) complete: BTreeSet<String>,
     /// For each replica, the servers whose writes it has, and why.

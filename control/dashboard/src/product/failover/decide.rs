@@ -23,7 +23,7 @@ use super::{Candidate, Comparison, PrimaryState, ReplicaState};
 const IMPOSTOR_SECONDS_MAX: u64 = 60;
 
 pub(super) fn decide(Observed { group, primary, replicas }: Observed<'_>) -> Comparison {
-    let latest = if primary == PrimaryState::Lost { group.latest_copy() } else { None };
+    let latest = if primary == PrimaryState::Lost { group.latest_member() } else { None };
     let candidate = match latest {
         Some(addr) => {
             let offset = group.extent(addr).map_or(0, |extent| extent.offset);
@@ -43,6 +43,7 @@ pub(super) fn decide(Observed { group, primary, replicas }: Observed<'_>) -> Com
     Comparison {
         extents: extents.collect(),
         current: group.servers_where(|addr| group.currency(addr).is_ok()),
+        members: group.servers_where(|addr| group.was_member(addr)),
         complete: group.servers_where(|addr| {
             group.is_complete_member(addr) || group.has_acknowledged_writes_on_disk(addr)
         }),

@@ -63,7 +63,8 @@ impl Comparing<'_> {
         if self.covers_by_stream(own, other) {
             return Some(Proof::FileAndStream);
         }
-        if self.covers_by_files(own, other) {
+        // A rewrite that no dashboard has seen can make a file seem short. Any other replica may then be far older.
+        if (own == self.addr || self.was_member(own)) && self.covers_by_files(own, other) {
             return Some(Proof::Files);
         }
 

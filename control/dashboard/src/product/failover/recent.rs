@@ -120,7 +120,7 @@ pub(crate) struct Recents {
 impl Recents {
     /// Notes the answer of a server.
     pub(crate) fn note(&mut self, addr: &str, at: Instant, state: &ServerState) {
-        self.sources.entry(addr.to_owned()).or_default().note(state);
+        self.sources.entry(addr.to_owned()).or_default().note(at, state);
         if let Some(link) = &state.link {
             let own = self.runs.get_mut(addr).into_iter().flatten();
             own.filter(|run| run.run_id == state.run_id).for_each(|run| run.has_followed = true);
@@ -181,7 +181,12 @@ impl Recents {
 
     /// Whether the append-only file at an address has the data of its process, and not that from before a synchronization.
     pub(crate) fn has_current_file(&self, addr: &str) -> bool {
-        self.sources.get(addr).is_some_and(|source| source.has_current_file)
+        self.settled_file(addr).is_some()
+    }
+
+    /// The size that this file had some seconds ago, or when it was first seen.
+    pub(crate) fn settled_file(&self, addr: &str) -> Option<FileSize> {
+        Some(self.sources.get(addr)?.current_file?.size)
     }
 
     /// The run id of the last earlier process at an address that may have changed its file.

@@ -40,7 +40,7 @@ impl Comparing<'_> {
         if self.awaited_member().is_some() {
             return PrimaryFinding::Undecided;
         }
-        if self.latest_copy().is_some()
+        if self.latest_member().is_some()
             || self.answering().any(|(addr, other)| self.outranks(addr, other, state))
             || (self.scene.is_strict && self.unordered_member(self.addr).is_some())
         {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::product::failover::lineage::{Standing, is_clearly_more};
 use crate::product::failover::observe::Comparing;
 use crate::product::failover::{PrimaryState, RETURN_PATIENCE, Sight};
-use crate::product::server_state::{PARKED, ServerState};
+use crate::product::server_state::ServerState;
 
 /// The time in which a new process deletes most of its expired keys.
 const EXPIRY_TIME: Duration = Duration::from_secs(2);
@@ -54,16 +54,14 @@ impl Comparing<'_> {
         members.find(|(addr, run_id)| is_awaited(addr, run_id)).map(|(addr, _)| addr.as_str())
     }
 
-    /// The restarted copy that serves instead of the restarted primary (INVARIANT I-8).
-    pub(crate) fn latest_copy(&self) -> Option<&str> {
+    /// The restarted member that serves instead of the restarted primary (INVARIANT I-8).
+    pub(crate) fn latest_member(&self) -> Option<&str> {
         #[cfg(feature = "sim")]
         if crate::sim::has_defect(crate::sim::Defect::ShorterFile) {
             return None;
         }
         let primary = self.state(self.addr)?;
-        // Otherwise, clients may have got acknowledgements from the new process.
-        let has_no_new_writes = self.scene.members.is_some() || primary.follows(PARKED);
-        let is_open = has_no_new_writes && self.has_restarted(self.addr) && !primary.is_linked();
+        let is_open = self.has_restarted(self.addr) && !primary.is_linked();
         if !is_open || self.has_running_member(primary) {
             return None;
         }
@@ -74,18 +72,16 @@ impl Comparing<'_> {
         let later = self.answering().filter(|(addr, state)| {
             self.may_take_over_from_file(addr, state)
                 && self.is_later_than_primary(addr)
-                && self.covers_running_copies(addr)
                 && !(self.scene.is_strict && self.unordered_member(addr).is_some())
         });
         later.map(|(addr, _)| addr).max_by_key(|addr| covered(addr))
     }
 
     fn may_take_over_from_file(&self, addr: &str, state: &ServerState) -> bool {
-        self.has_restarted(addr)
-            && self.lineage().server(addr).standing == Standing::Copy
+        self.was_member(addr)
+            && self.has_restarted(addr)
             && !self.lineage().is_incomplete(addr)
             && !(state.is_loading || state.is_linked())
-            && state.priority != 0
     }
 
     fn is_later_than_primary(&self, addr: &str) -> bool {
@@ -93,21 +89,9 @@ impl Comparing<'_> {
             && (self.prove(addr, self.addr).is_some() || self.has_better_file(addr, self.addr))
     }
 
-    fn covers_running_copies(&self, own: &str) -> bool {
-        self.answering().all(|(other, _)| {
-            let is_running_copy = !self.has_restarted(other)
-                && self.lineage().server(other).standing == Standing::Copy
-                && self.extent(other).is_some();
-            !is_running_copy || self.prove(own, other).is_some()
-        })
-    }
-
     /// INVARIANT W-6. That only decides who serves: the other server is kept.
     fn has_better_file(&self, own: &str, other: &str) -> bool {
-        self.was_member(own)
-            && self.is_intact(own)
-            && !self.is_intact(other)
-            && self.state(own).is_some_and(|state| state.loaded_keys() > 0)
+        self.was_member(own) && self.is_intact(own) && !self.is_intact(other)
     }
 
     /// A member with keys of which nothing shows that `own` has its writes.
@@ -175,7 +159,8 @@ impl Comparing<'_> {
             return true;
         }
         let has_kept_data = if self.has_restarted(self.addr) {
-            self.has_known_writes(primary) || (self.is_intact(self.addr) && primary.keys > 0)
+            primary.loaded_keys() > 0
+                && (self.has_known_writes(primary) || self.is_intact(self.addr))
         } else {
             self.lineage().extent(primary).is_some()
         };

@@ -44,19 +44,6 @@ impl FileSize {
         let own = self.counted_like(earlier);
         own.base <= earlier.base && own.bytes >= earlier.bytes
     }
-
-    /// Whether this is the earlier file, perhaps without its end. A rewritten file is shorter, too, but near to the earlier base.
-    /// `has_deletions`: the process has added to it since it was loaded.
-    pub(crate) fn is_same_file(self, earlier: Self, has_deletions: bool) -> bool {
-        let own = self.counted_like(earlier);
-        let has_most = own.base <= earlier.base && own.bytes > earlier.base.midpoint(earlier.bytes);
-        // A burst of writes can be most of a small file.
-        let has_same_base = own.base == earlier.base
-            && own.bytes > own.base
-            && !has_deletions
-            && earlier.bytes.saturating_sub(own.bytes) < RECORD_STEP_BYTES;
-        self.contains(earlier) || has_most || has_same_base
-    }
 }
 
 /// The last known file of a server.
@@ -64,7 +51,7 @@ impl FileSize {
 #[serde(default)]
 pub(crate) struct FileRecord {
     pub(crate) run_id: String,
-    /// It lags, see [`RECORD_STEP_BYTES`].
+    /// A size that is on the disk, so that a power failure leaves no less. It lags, see [`RECORD_STEP_BYTES`].
     pub(crate) size: FileSize,
     /// Each write was on the disk before the process confirmed it.
     pub(crate) has_each_write: bool,
@@ -75,11 +62,11 @@ pub(crate) struct FileRecord {
 }
 
 impl FileRecord {
-    /// The record to store for a server. `None`: it has no append-only file.
-    pub(crate) fn next(stored: Option<&Self>, state: &ServerState) -> Option<Self> {
+    /// The record to store for a server whose file had the `settled` size some seconds ago.
+    pub(crate) fn next(stored: Option<&Self>, state: &ServerState, settled: FileSize) -> Self {
         let mut next = Self {
             run_id: state.run_id.clone(),
-            size: FileSize::of(state)?,
+            size: settled,
             has_each_write: state.persistence.has_each_write(),
             is_rewriting: state.is_rewriting,
             is_outdated: false,
@@ -91,7 +78,7 @@ impl FileRecord {
                 next.size = *size;
             }
         }
-        Some(next)
+        next
     }
 
     /// Whether the recorded process still has this file. Two rewrites of similar data can have equal bases.

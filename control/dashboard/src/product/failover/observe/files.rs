@@ -40,9 +40,9 @@ impl Comparing<'_> {
     fn record_file(&mut self, addr: &str) {
         let Some(state) = self.state(addr) else { return };
         let files = &mut self.lineage.files;
-        if self.scene.recents.has_current_file(addr) {
-            let next = FileRecord::next(files.get(addr), state);
-            files.extend(next.map(|record| (addr.to_owned(), record)));
+        if let Some(settled) = self.scene.recents.settled_file(addr) {
+            let next = FileRecord::next(files.get(addr), state, settled);
+            files.insert(addr.to_owned(), next);
         } else if let Some(record) = files.get_mut(addr) {
             record.is_outdated = true;
             record.is_rewriting = true;
@@ -80,8 +80,10 @@ impl Comparing<'_> {
         let is_absent = match (self.scene.sight)(addr) {
             Sight::Unasked => return,
             Sight::Silent(_) => {
-                let followers = self.answering().filter(|(_, state)| state.follows(self.addr));
-                primary.replicas.len() <= followers.count()
+                let is_connected =
+                    |state: &ServerState| state.follows(self.addr) && state.is_linked();
+                let connected = self.answering().filter(|(_, state)| is_connected(state));
+                primary.replicas.len() <= connected.count()
             }
             // Without the history, it cannot continue where it has stopped.
             Sight::Answer(_) => !verdict.is_connected() && self.extent(addr).is_none(),

@@ -4,6 +4,7 @@ use crate::product::failover::lineage::files::FileSize;
 use crate::product::failover::lineage::{Standing, is_clearly_more};
 use crate::product::failover::observe::Comparing;
 use crate::product::failover::recent::Measurement;
+use crate::product::server_state::ServerState;
 
 impl Comparing<'_> {
     pub(super) fn covers_by_disk(&self, own: &str, other: &str) -> bool {
@@ -33,21 +34,21 @@ impl Comparing<'_> {
 
     /// INVARIANT W-2: a file can be intact by its size, and still be the wrong one.
     fn is_much_smaller_than_members(&self, addr: &str) -> bool {
-        let keys = |addr: &str| self.state(addr).map_or(0, |state| state.loaded_keys());
+        let keys = |addr: &str| self.state(addr).map_or(0, ServerState::loaded_keys);
         let mut members = self.scene.members.iter().flatten();
-        keys(addr) == 0 || members.any(|(other, _)| is_clearly_more(keys(other), keys(addr)))
+        members.any(|(other, _)| is_clearly_more(keys(other), keys(addr)))
     }
 
-    /// Whether a restarted server has loaded its recorded file, and at least the recorded size. That size lags, so an intact
+    /// Whether a restarted server has loaded its recorded file, with at least the recorded size. That size lags, so an intact
     /// file may still lack writes.
     pub(crate) fn is_intact(&self, addr: &str) -> bool {
-        let Some((file, recorded)) = self.first_file(addr).zip(self.recorded_size(addr)) else {
-            return false;
-        };
+        // A new disk has no writes at all. In a new group, that can be the recorded size.
+        let has_writes = |file: Measurement| file.keys > 0 || file.size.bytes > file.size.base;
         self.has_restarted(addr)
             && !self.scene.recents.has_followed(addr)
             && !self.lineage().files.get(addr).is_some_and(|record| record.is_outdated)
-            && file.size.contains(recorded)
+            && self.has_recorded_file(addr)
+            && self.first_file(addr).is_some_and(has_writes)
     }
 
     /// Whether the file of a server was not replaced since it was recorded.
@@ -55,7 +56,7 @@ impl Comparing<'_> {
         let Some((file, recorded)) = self.first_file(addr).zip(self.recorded_size(addr)) else {
             return false;
         };
-        file.size.is_same_file(recorded, file.deletions > 0)
+        file.size.contains(recorded)
     }
 
     fn recorded_size(&self, addr: &str) -> Option<FileSize> {

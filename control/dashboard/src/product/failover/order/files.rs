@@ -146,18 +146,17 @@ impl Comparing<'_> {
         origin: u64,
         margin: u64,
     ) -> Option<FileEnd> {
-        // The record is later than the stored size, so it shows a rewrite better.
+        // A rewritten file is shorter than its record.
         let record =
             self.lineage().files.get(addr).filter(|record| record.size.base == stored.base);
         let last = record.map_or(stored, |record| record.size);
-        if !file.size.is_same_file(last, file.deletions > 0) {
+        if !file.size.contains(last) {
             return None;
         }
         let size = file.size.counted_like(stored);
         let bytes = origin.saturating_add(size.bytes).saturating_sub(stored.bytes);
         let mut end = FileEnd::at(bytes, margin, file.deletions);
-        let is_unchanged = size.base == stored.base && size.bytes >= last.bytes;
-        if record.is_some_and(|record| record.is_rewriting) && !is_unchanged {
+        if record.is_some_and(|record| record.is_rewriting) && size.base != stored.base {
             // The rewrite may have ended. That only makes a file seem shorter.
             end.latest = u64::MAX;
         }

@@ -41,10 +41,11 @@ impl Comparing<'_> {
         } else {
             // The writes of clients may have filled the file of an impostor.
             self.is_intact(self.addr)
-                && primary.loaded_keys() > 0
                 && (self.lineage().impostor.is_none() || self.untouched_file(self.addr).is_some())
         };
-        has_file || self.has_whole_history(primary)
+        has_file
+            || self.has_whole_history(primary)
+            || self.has_acknowledged_writes_on_disk(self.addr)
     }
 
     /// The last answer of the previous primary, and by how much its file is longer now. `None`: it is shorter, or another one.

@@ -1,7 +1,42 @@
 //! Where the process at an address has its data from: the file that it has loaded, or the snapshot of a primary.
 
+use std::time::Duration;
+
+use tokio::time::Instant;
+
 use crate::product::failover::lineage::files::FileSize;
 use crate::product::server_state::ServerState;
+
+/// With `appendfsync everysec`, a write is on the disk after this time.
+const SETTLE_TIME: Duration = Duration::from_secs(3);
+
+/// A settled size lags no further, because a busy server rewrites its file every few seconds.
+const UNSETTLED_BYTES_MAX: u64 = 16 << 20;
+
+/// Follows the size of a file with a delay of one to two [`SETTLE_TIME`]s.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SettledSize {
+    pub(super) size: FileSize,
+    /// The next one, and when the file had it.
+    next: (FileSize, Instant),
+}
+
+impl SettledSize {
+    fn after(earlier: Option<Self>, current: FileSize, at: Instant) -> Self {
+        let is_same_file =
+            |own: &Self| current.base == own.size.base && current.bytes >= own.next.0.bytes;
+        let Some(mut settled) = earlier.filter(is_same_file) else {
+            return Self { size: current, next: (current, at) };
+        };
+        let (next, since) = settled.next;
+        if at.saturating_duration_since(since) >= SETTLE_TIME {
+            settled = Self { size: next, next: (current, at) };
+        }
+        let least = current.bytes.saturating_sub(UNSETTLED_BYTES_MAX);
+        settled.size.bytes = settled.size.bytes.max(least);
+        settled
+    }
+}
 
 /// The size of an append-only file that no client has added to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,8 +79,9 @@ pub(super) struct Source {
     has_written: bool,
     /// The run id of the last earlier process at this address that had done so.
     pub(super) earlier_writer: Option<String>,
-    /// After a full synchronization, its disk has the earlier file until a rewrite has ended. INFO reports the size of that file.
-    pub(super) has_current_file: bool,
+    /// `None` without a file that has its data. After a full synchronization, its disk has the earlier file until a rewrite has
+    /// ended, and INFO reports the size of that.
+    pub(super) current_file: Option<SettledSize>,
     /// At its last answer, it was a primary or a connected replica.
     was_attached: bool,
     history: Option<String>,
@@ -56,7 +92,7 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub(super) fn note(&mut self, state: &ServerState) {
+    pub(super) fn note(&mut self, at: Instant, state: &ServerState) {
         if self.run_id != state.run_id {
             let earlier = std::mem::take(self);
             self.earlier_writer =
@@ -66,7 +102,7 @@ impl Source {
         }
         self.note_history(state);
         self.note_load(state);
-        self.note_file(state);
+        self.note_file(at, state);
     }
 
     fn note_history(&mut self, state: &ServerState) {
@@ -109,12 +145,16 @@ impl Source {
     }
 
     /// INFO does not say why a rewrite runs. One that is found right after a connection may be the first.
-    fn note_file(&mut self, state: &ServerState) {
+    fn note_file(&mut self, at: Instant, state: &ServerState) {
         let is_syncing = state.link.as_ref().is_some_and(|link| link.is_syncing);
         let may_be_first_rewrite =
-            state.is_rewriting && !(self.has_current_file && self.was_attached);
-        self.has_current_file =
-            state.aof_bytes.is_some() && !state.is_loading && !is_syncing && !may_be_first_rewrite;
+            state.is_rewriting && !(self.current_file.is_some() && self.was_attached);
+        self.current_file = match FileSize::of(state) {
+            Some(size) if !(state.is_loading || is_syncing || may_be_first_rewrite) => {
+                Some(SettledSize::after(self.current_file, size, at))
+            }
+            _ => None,
+        };
         self.was_attached = state.link.is_none() || state.is_linked();
     }
 }

@@ -78,13 +78,39 @@ fn the_only_member_serves_although_an_outdated_replica_has_more_keys() {
 }
 
 #[test]
+fn a_replica_outside_the_set_does_not_replace_a_primary_whose_file_seems_shorter() {
+    for settings in [ALWAYS, ""] {
+        let mut world = durable(settings);
+        world.states.remove(R);
+        world.make_durable().look();
+        // No dashboard has seen its rewrite, nor the writes before it.
+        cut_power(&mut world).set(P, primary("p2", "b", 0, &parked(9050, "")));
+        let compared = world.set(R, primary("r2", "c", 0, &parked(4100, ""))).look();
+        assert_eq!(compared.steps, [RoleStep::Lead]);
+        assert_eq!(compared.lineage.server(R).standing, Standing::Kept);
+    }
+}
+
+#[test]
+fn a_size_is_only_recorded_when_it_is_on_the_disk() {
+    let mut world = durable("");
+    let mut recorded = Vec::new();
+    for seconds in [1, 2, 3] {
+        world.wait(seconds).set(P, primary("p1", "a", 21_500, &file(30_000, "")));
+        recorded.push(world.look().lineage.files[P].size.bytes);
+    }
+    assert_eq!(recorded, [9000, 9000, 30_000]);
+}
+
+#[test]
 fn only_a_file_with_each_write_serves_without_the_other_member() {
     for (settings, of_primary, serves) in [
         (ALWAYS, "", true),
         (ALWAYS, "uptime_in_seconds:9", false),
         (ALWAYS, "aof_current_size:8999", false),
         (ALWAYS, "aof_base_size:1001", false),
-        (ALWAYS, EMPTY, false),
+        (ALWAYS, EMPTY, true),
+        (ALWAYS, "db0:keys=0 aof_current_size:0 aof_base_size:0", false),
         ("appendfsync:everysec", "", false),
         ("appendfsync:always no-appendfsync-on-rewrite:yes", "", false),
         ("appendfsync:always no-appendfsync-on-rewrite:no io-threads:4", "", false),

@@ -13,8 +13,13 @@ pub(super) fn file(bytes: i64, more: &str) -> String {
 fn after_power_failure(of_primary: (i64, &str), of_replica: (i64, &str)) -> World {
     let mut world = World::unknown();
     world.group.servers.pop();
-    world.set(P, primary("p1", "a", 500, &file(9000, "")));
-    world.set(R, replica("r1", "a", 500, &file(4000, UP))).make_durable().look();
+    // The last 200 bytes are not known to be on the disks.
+    for unsettled in [0_u8, 200] {
+        let offset = 300 + u64::from(unsettled);
+        world.set(P, primary("p1", "a", offset, &file(8800 + i64::from(unsettled), "")));
+        let of_replica = file(3800 + i64::from(unsettled), UP);
+        world.set(R, replica("r1", "a", offset, &of_replica)).make_durable().look();
+    }
     world.recents = Recents::default();
     world.set(P, primary("p2", "b", 0, &file(9000 + of_primary.0, of_primary.1)));
     world.set(R, primary("r2", "c", 0, &file(4000 + of_replica.0, of_replica.1)));
@@ -30,7 +35,7 @@ fn latest(compared: &Comparison) -> Option<(&str, Vec<&str>)> {
 
 #[test]
 fn the_file_that_has_grown_most_serves_whatever_the_keys_are() {
-    for (less, more) in [(100, 130), (-50, 0), (-80, -20), (-2900, 0)] {
+    for (less, more) in [(100, 130), (-50, 0), (-80, -20)] {
         let compared = after_power_failure((less, "db0:keys=500"), (more, "")).look();
         assert_eq!(compared.steps, [RoleStep::TakeOver(R.to_owned())]);
         assert_eq!(latest(&compared), Some((R, vec![P])));
@@ -43,7 +48,7 @@ fn the_file_that_has_grown_most_serves_whatever_the_keys_are() {
 fn no_copy_is_replaced_if_rewrites_or_expired_keys_hide_the_order() {
     for (of_primary, of_replica) in [
         ((0, ""), (-2900, "aof_base_size:900")),
-        ((0, ""), (-3000, "")),
+        ((0, ""), (-2900, "")),
         ((0, ""), (500, "aof_base_size:4400")),
         ((300, "db0:keys=95 expired_keys:5"), (150, "")),
         ((100, ""), (300, "db0:keys=95 expired_keys:5")),

@@ -323,8 +323,7 @@ fn the_stored_sizes_show_which_file_has_more_writes() {
         (5000, "", false),
         (5100, "cmdstat_info:calls=1", false),
         (5101, "", true),
-        (4000, "", false),
-        (900, "", true),
+        (4000, "", true),
         (5100, "cmdstat_incr:calls=1", true),
     ] {
         let mut world = World::new();

@@ -49,6 +49,8 @@ enum Fate {
     LosesAndReturnsLate(usize),
     /// It has rewritten its file in the last moment.
     Rewrites,
+    /// Its file also has the last writes after that. Its base may have the earlier size.
+    RewritesEarlier,
     LosesItsDisk,
 }
 
@@ -72,7 +74,7 @@ const PASTS: [Past; 8] = [
     Past::FailedOver,
     Past::PromotedDuringRewrite,
 ];
-const FATES: [Fate; 8] = [
+const FATES: [Fate; 9] = [
     Fate::KeepsRunning,
     Fate::Restarts,
     Fate::ReturnsLate,
@@ -80,6 +82,7 @@ const FATES: [Fate; 8] = [
     Fate::Loses(4),
     Fate::LosesAndReturnsLate(2),
     Fate::Rewrites,
+    Fate::RewritesEarlier,
     Fate::LosesItsDisk,
 ];
 const STARTS: [Start; 3] = [Start::Parked, Start::AsBefore, Start::AsPrimary];
@@ -146,8 +149,9 @@ impl Case {
             site.write(3, 0);
             site.servers.iter_mut().for_each(servers::Server::end_rewrite);
         }
-        for _ in 0..2 {
+        for _ in 0..3 {
             site.write(25, 0);
+            site.world.wait(3);
             let unsent = (self.past == Past::Busy).then(|| site.write_to_primary(0));
             site.look();
             if let Some(write) = unsent {
@@ -160,8 +164,12 @@ impl Case {
             Past::ReplicaStoppedLongAgo => {
                 continue_without(site, R);
                 site.server(P).rewrite_file();
-                site.write(5, 0);
                 site.look();
+                for _ in 0..3 {
+                    site.write(25, 0);
+                    site.world.wait(3);
+                    site.look();
+                }
             }
             Past::HandedOver => {
                 hand_over(site);
@@ -189,6 +197,11 @@ impl Case {
 
     /// The last writes, which no dashboard sees, and the end of the processes.
     fn fail(&self, site: &mut Site) {
+        for (server, fate) in site.servers.iter_mut().zip(&self.fates) {
+            if *fate == Fate::RewritesEarlier && server.process.is_some() {
+                server.rewrite_file();
+            }
+        }
         site.write(5, self.last_keys);
         site.write_to_primary(self.last_keys);
         for (place, fate) in self.fates.iter().enumerate() {
@@ -287,8 +300,9 @@ impl Case {
         expect(!outcome.has_destroyed || may_lose, "copies");
         expect(!(outcome.has_harmful_remedy && is_durable), "remedies");
 
-        let has_comparable_files =
-            all_fates(|fate| !matches!(fate, Fate::Rewrites | Fate::LosesItsDisk));
+        let has_comparable_files = all_fates(|fate| {
+            !matches!(fate, Fate::Rewrites | Fate::RewritesEarlier | Fate::LosesItsDisk)
+        });
         if is_durable && has_comparable_files && (has_disk_proof || (is_parked && has_even_files)) {
             expect(!outcome.hides_writes, "service");
         }
