@@ -257,6 +257,12 @@ fn the_silent_member_of_an_emptied_primary_is_only_removed_with_a_confirmation()
     scene.servers[0].kill();
     scene.servers[0].restart();
     scene.wait_problem("only it may have");
+    let product = scene.wait("the removal is a choice", |product| {
+        product["problems"]
+            .to_string()
+            .contains("accept the loss: `keyway admin group remove-server")
+    });
+    assert!(!product["problems"].to_string().contains("Remedy"), "{product}");
     let order = json!({"order": "remove_server", "group": 1, "addr": scene.servers[1].addr()});
     assert!(
         scene.dashboard.order(&order).unwrap_err().contains("only copy of acknowledged writes")

@@ -213,7 +213,7 @@ impl GroupFacts<'_> {
         }
     }
 
-    /// The candidate, or else the server with the most data.
+    /// The candidate, or else a member of the in-sync set, or else the server with the most data.
     fn successor(&self) -> Option<&str> {
         if let Ok(candidate) = &self.compared.candidate {
             return Some(&candidate.addr);
@@ -230,7 +230,8 @@ impl GroupFacts<'_> {
                 .extents
                 .get(*addr)
                 .filter(|_| !self.compared.lineage.is_incomplete(addr));
-            (extent.map(|extent| extent.offset), self.keys(addr))
+            let is_member = self.compared.members.contains(*addr) && self.keys(addr) > 0;
+            (is_member, extent.map(|extent| extent.offset), self.keys(addr))
         })
     }
 

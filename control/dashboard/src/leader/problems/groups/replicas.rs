@@ -5,7 +5,7 @@ use coordinator::codis3::SyncState;
 
 use super::{GroupFacts, Problem, Remedy, synchronization};
 use crate::order::Order;
-use crate::product::{PARKED, ReplicaState};
+use crate::product::{PARKED, PrimaryState, ReplicaState, Standing};
 
 impl GroupFacts<'_> {
     pub(super) fn replica(&self, addr: &str, verdict: &ReplicaState) -> Option<Problem> {
@@ -70,7 +70,20 @@ impl GroupFacts<'_> {
                 (ProblemKind::SameServer, format!("{addr} is the same server as {other}"))
             }
         };
-        Some(Problem { remedy: self.replica_remedy(addr, verdict), ..Problem::new(kind, text) })
+        let remedy = self.replica_remedy(addr, verdict);
+        if *verdict == ReplicaState::Silent && self.may_have_only_copy(addr) {
+            let text = text + ". It may have the only copy of some writes";
+            return Some(Problem::new(kind, text).with_choices(remedy));
+        }
+        Some(Problem { remedy, ..Problem::new(kind, text) })
+    }
+
+    /// Of a server that does not answer (INVARIANT W-3).
+    fn may_have_only_copy(&self, addr: &str) -> bool {
+        let known = self.compared.lineage.server(addr);
+        let has_followed = !known.run_id.is_empty();
+        has_followed
+            && (self.compared.primary != PrimaryState::Serving || known.standing == Standing::Kept)
     }
 
     fn incomplete(&self, addr: &str) -> Option<Problem> {

@@ -41,15 +41,15 @@ impl GroupFacts<'_> {
     pub(super) fn lost_primary(&self, best: &str, why: &str) -> Problem {
         let addr = self.addr();
         let problem = |text| Problem::new(ProblemKind::LostPrimary, text);
-        if self.compared.lossless_successor().is_some() || self.keys(addr) == 0 {
+        if self.compared.lossless_successor().is_some() || self.has_all_keys(best) {
             return problem(self.what_primary_lacks(best) + why).with_remedy(self.promotion(best));
         }
 
-        let is_known = self.compared.current.contains(best);
+        let is_known = self.compared.current.contains(best) || self.keys(addr) == 0;
         let finding =
             if is_known { self.what_primary_lacks(best) } else { self.unknown_order(best) };
         let text = format!(
-            "{finding}{why}. A promotion of {best} hides the writes that only {addr} has. Its \
+            "{finding}{why}. A promotion of {best} hides the writes that only other servers have. Its \
              synchronization deletes those that only {best} has"
         );
         let mut choices = [self.promotion(best), synchronization(best)];
@@ -57,6 +57,15 @@ impl GroupFacts<'_> {
             choices.reverse();
         }
         problem(text).with_choices(choices)
+    }
+
+    /// Whether each other server of the group is empty, or is proven to have no write that this one lacks.
+    fn has_all_keys(&self, own: &str) -> bool {
+        let mut others = self.group.servers.iter().filter(|server| server.addr != own);
+        others.all(|other| {
+            self.state(&other.addr).is_some_and(|state| state.keys == 0)
+                || self.compared.proof(own, &other.addr).is_some()
+        })
     }
 
     fn what_primary_lacks(&self, best: &str) -> String {
