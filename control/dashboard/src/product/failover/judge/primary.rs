@@ -1,4 +1,6 @@
 //! Whether the process at the address of a primary has the group's data.
+//!
+//! Invariants: W-4 a primary that starts parked is compared before anything changes its file, and then gets its role.
 
 use crate::product::failover::lineage::Standing;
 use crate::product::failover::observe::Comparing;

@@ -1,4 +1,6 @@
 //! The proof from a file that has each write, and what is known of the file of a single server.
+//!
+//! Invariants: I-9 with `appendfsync always`, the disk of each member of the in-sync set has all acknowledged writes.
 
 use crate::product::failover::lineage::files::FileSize;
 use crate::product::failover::lineage::{Standing, is_clearly_more};
