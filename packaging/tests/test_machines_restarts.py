@@ -100,7 +100,9 @@ class Restarts(Case):
 
         def attempt():
             product = json.loads(self.machines.shell("keyway admin --json status"))
-            assert not product["problems"] and len(product["in_sync"]) == len(HOSTS), product["problems"]
+            assert not product["problems"], product["problems"]
+            replicas = [group["servers"][1] for group in product["groups"]]
+            assert all(replica["lag"] is not None and replica["addr"] in product["in_sync"] for replica in replicas), replicas
             return all(self.connect(host).mset({f"probe:{number}": 1 for number in range(20)}) for host in HOSTS)
 
         wait_until("the site has healed", attempt)
