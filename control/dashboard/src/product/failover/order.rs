@@ -8,7 +8,6 @@
 //! | `disk.rs`    | the disk                      |
 //!
 //! Invariants:
-//! D-9 a server that may have the only copy of a write does not become a replica by itself.
 //! W-2 numbers of keys prove no order. They can only forbid that a server is trusted.
 //! W-3 a server only gets the order to follow with a [`Permit`].
 
