@@ -104,8 +104,8 @@ pub(crate) struct Comparison {
     pub(crate) candidate: Result<Candidate, String>,
     /// The candidate has restarted, and was chosen for its file or snapshot.
     pub(crate) has_candidate_restarted: bool,
-    /// The promotion of the candidate hides no acknowledged write that another server is known to have (INVARIANT W-3).
-    pub(crate) is_candidate_safe: bool,
+    /// The replicas whose promotion hides no acknowledged write that another server is known to have (INVARIANT W-3).
+    pub(crate) lossless: BTreeSet<String>,
     /// The member of the in-sync set for which a restarted primary waits.
     pub(crate) awaited_member: Option<String>,
     /// Why the candidate does not take over by itself.
@@ -121,7 +121,7 @@ impl Comparison {
     /// The candidate, if its promotion may be printed as the remedy.
     pub(crate) fn lossless_successor(&self) -> Option<&str> {
         let candidate = self.candidate.as_ref().ok()?;
-        self.is_candidate_safe.then_some(&candidate.addr)
+        self.lossless.get(&candidate.addr).map(String::as_str)
     }
 
     /// Why the replica `own` has the writes of `other`.

@@ -33,6 +33,11 @@ pub(super) fn decide(Observed { group, primary, replicas }: Observed<'_>) -> Com
     };
     let has_candidate_restarted = latest.is_some()
         || candidate.as_ref().is_ok_and(|best| group.has_acknowledged_writes_on_disk(&best.addr));
+    let lossless = group.servers_where(|addr| {
+        let is_chosen = latest.is_none() && candidate.as_ref().is_ok_and(|best| best.addr == addr);
+        (is_chosen && !group.may_have_new_writes(&primary))
+            || (primary == PrimaryState::Lost && addr != group.addr && group.has_all_keys(addr))
+    });
     let obstacle = group.obstacle(&primary);
     let successor = if obstacle.is_none() { candidate.as_ref().ok() } else { None };
     let has_ended = successor.is_some_and(|successor| group.may_replace_early(&primary, successor));
@@ -52,10 +57,7 @@ pub(super) fn decide(Observed { group, primary, replicas }: Observed<'_>) -> Com
             .map(|(addr, _)| (addr.to_owned(), group.proofs_of(addr)))
             .collect(),
         has_candidate_restarted,
-        is_candidate_safe: match latest {
-            Some(addr) => group.covers_all_with_keys(addr),
-            None => !group.may_have_new_writes(&primary),
-        },
+        lossless,
         awaited_member: group.awaited_member().map(str::to_owned),
         rescuer: group.rescuer(&replicas),
         harmful_sender: group.is_snapshot_harmful(&primary, &steps).then(|| group.addr.to_owned()),
@@ -82,14 +84,20 @@ impl Comparing<'_> {
         others.filter_map(|other| Some((other.clone(), self.prove(own, other)?))).collect()
     }
 
-    /// Whether a server is proven to have the writes of the primary and of all members, unless these are empty.
-    fn covers_all_with_keys(&self, own: &str) -> bool {
-        let members = self.scene.members.iter().flatten().map(|(addr, _)| addr.as_str());
-        members.chain([self.addr]).all(|other| {
-            other == own
-                || self.state(other).is_some_and(|state| state.keys == 0)
+    /// Whether each server that may have acknowledged writes is empty, or is proven to have none that this one lacks.
+    fn has_all_keys(&self, own: &str) -> bool {
+        let has_no_more = |other: &str| {
+            self.state(other).is_some_and(|state| state.keys == 0)
                 || self.prove(own, other).is_some()
-        })
+        };
+        // A server outside of the in-sync set has no acknowledged write that all members lack.
+        let counts = |other: &str| {
+            let is_member = self.scene.members.as_ref().is_some_and(|all| all.contains_key(other));
+            is_member || other == self.addr || !self.was_member(own)
+        };
+        let addrs = self.scene.group.servers.iter().map(|server| server.addr.as_str());
+        self.state(own).is_some()
+            && addrs.filter(|other| *other != own && counts(other)).all(has_no_more)
     }
 
     /// Whether clients may have got acknowledgements from a process that lacks earlier writes.

@@ -41,7 +41,7 @@ impl GroupFacts<'_> {
     pub(super) fn lost_primary(&self, best: &str, why: &str) -> Problem {
         let addr = self.addr();
         let problem = |text| Problem::new(ProblemKind::LostPrimary, text);
-        if self.compared.lossless_successor().is_some() || self.has_all_keys(best) {
+        if self.compared.lossless.contains(best) {
             return problem(self.what_primary_lacks(best) + why).with_remedy(self.promotion(best));
         }
 
@@ -57,15 +57,6 @@ impl GroupFacts<'_> {
             choices.reverse();
         }
         problem(text).with_choices(choices)
-    }
-
-    /// Whether each other server of the group is empty, or is proven to have no write that this one lacks.
-    fn has_all_keys(&self, own: &str) -> bool {
-        let mut others = self.group.servers.iter().filter(|server| server.addr != own);
-        others.all(|other| {
-            self.state(&other.addr).is_some_and(|state| state.keys == 0)
-                || self.compared.proof(own, &other.addr).is_some()
-        })
     }
 
     fn what_primary_lacks(&self, best: &str) -> String {

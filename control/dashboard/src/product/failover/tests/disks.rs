@@ -92,6 +92,18 @@ fn a_replica_outside_the_set_does_not_replace_a_primary_whose_file_seems_shorter
 }
 
 #[test]
+fn an_empty_primary_only_has_a_remedy_if_one_replica_has_all_keys() {
+    for (of_second, lossless) in [(EMPTY, vec![R]), ("", vec![])] {
+        let mut world = World::new();
+        cut_power(&mut world).set(P, primary("p2", "b", 0, EMPTY));
+        world.set(R, primary("r2", "c", 0, "")).set(S, primary("s2", "d", 0, of_second));
+        let compared = world.look();
+        assert_eq!(compared.primary, PrimaryState::Lost);
+        assert_eq!(Vec::from_iter(compared.lossless), lossless, "{of_second}");
+    }
+}
+
+#[test]
 fn a_size_is_only_recorded_when_it_is_on_the_disk() {
     let mut world = durable("");
     let mut recorded = Vec::new();
