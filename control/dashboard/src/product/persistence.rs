@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::server_state::ServerInfo;
+use super::server_state::{ServerInfo, version};
 
 pub(crate) const FSYNC_FIELD: &str = "appendfsync";
 const REWRITE_PAUSES_FSYNC_FIELD: &str = "no-appendfsync-on-rewrite";
@@ -28,7 +28,7 @@ pub(crate) enum Persistence {
     Eventually,
     /// It has no append-only file.
     Snapshots,
-    /// It refuses CONFIG.
+    /// It does not tell one of these settings.
     Unknown,
 }
 
@@ -41,15 +41,21 @@ impl Persistence {
         match value(FSYNC_FIELD) {
             None => Self::Unknown,
             Some("everysec") => Self::EachSecond,
-            Some(FSYNC_ALWAYS) if value(REWRITE_PAUSES_FSYNC_FIELD) != Some("no") => {
-                Self::OutsideRewrites
-            }
-            // Servers before Redis 6 do not have that setting.
-            Some(FSYNC_ALWAYS) if value(IO_THREADS_FIELD).is_some_and(|count| count != "1") => {
-                Self::WithIoThreads
-            }
-            Some(FSYNC_ALWAYS) => Self::EachWrite,
+            Some(FSYNC_ALWAYS) => Self::with_fsync_always(info),
             Some(_) => Self::Eventually,
+        }
+    }
+
+    fn with_fsync_always(info: &ServerInfo) -> Self {
+        let value = |name: &str| info.get(name).map(String::as_str);
+        // Servers before Redis 6 have no I/O threads, and no setting for them.
+        let is_old = version(info, "redis_version").is_some_and(|version| version < (6, 0));
+        let threads = if is_old { Some("1") } else { value(IO_THREADS_FIELD) };
+        match (value(REWRITE_PAUSES_FSYNC_FIELD), threads) {
+            (Some("no"), Some("1")) => Self::EachWrite,
+            (Some("yes"), _) => Self::OutsideRewrites,
+            (Some("no"), Some(_)) => Self::WithIoThreads,
+            _ => Self::Unknown,
         }
     }
 
@@ -68,7 +74,30 @@ impl fmt::Display for Persistence {
             Self::EachSecond => "the writes of up to 2 seconds (appendfsync everysec)",
             Self::Eventually => "the writes of about 30 seconds (appendfsync no)",
             Self::Snapshots => "all writes since its last snapshot (appendonly no)",
-            Self::Unknown => "an unknown amount (it refuses CONFIG GET)",
+            Self::Unknown => {
+                "an unknown amount (CONFIG GET does not show all its settings for fsync)"
+            }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_setting_that_is_not_shown_proves_nothing() {
+        for (settings, expected) in [
+            ("no-appendfsync-on-rewrite:no io-threads:1", Persistence::EachWrite),
+            ("no-appendfsync-on-rewrite:no io-threads:4", Persistence::WithIoThreads),
+            ("no-appendfsync-on-rewrite:yes", Persistence::OutsideRewrites),
+            ("no-appendfsync-on-rewrite:no", Persistence::Unknown),
+            ("no-appendfsync-on-rewrite:no redis_version:5.0.14", Persistence::EachWrite),
+            ("io-threads:1", Persistence::Unknown),
+        ] {
+            let text = format!("redis_version:8.8.0 aof_enabled:1 appendfsync:always {settings}");
+            let info = crate::clients::servers::fields(&text.replace(' ', "\n"));
+            assert_eq!(Persistence::of(&info), expected, "{settings}");
+        }
     }
 }
