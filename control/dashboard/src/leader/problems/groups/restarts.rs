@@ -88,7 +88,10 @@ impl GroupFacts<'_> {
     /// INVARIANT W-2: the numbers of keys do not show which one is later.
     fn unknown_order(&self, best: &str) -> String {
         let addr = self.addr();
-        let look = if self.has_file(addr) && self.has_file(best) {
+        let look = if self.compared.lineage.server(best).has_uneven_files {
+            "The same writes add different bytes to their files, as PUBLISH in a transaction does. \
+             Compare the ends of their append-only files"
+        } else if self.has_file(addr) && self.has_file(best) {
             "Compare the ends of their append-only files"
         } else {
             "Compare some keys that have changed lately"
