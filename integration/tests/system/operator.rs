@@ -164,6 +164,7 @@ impl Site {
     /// Settles the site, and waits until the replicas of all its groups have all writes.
     pub(crate) fn recover(&mut self) {
         self.settle();
+        self.shortened.clear();
         self.wait_for_replicas();
     }
 
@@ -206,6 +207,23 @@ impl Site {
             }
         }
         Ok(())
+    }
+
+    /// The remedy of a problem. Without one, the choice that keeps a whole file, or else the first one.
+    fn way_on<'p>(&self, problem: &'p Value) -> Option<&'p str> {
+        let keeps_whole_file = |choice: &&Value| {
+            let order = &choice["order"];
+            let Some(addr) = order["addr"].as_str() else { return false };
+            if self.shortened.is_empty() {
+                return false;
+            }
+            let is_shortened = self.shortened.contains(&self.server_at(addr));
+            // A promotion keeps the file of the named server. The other choices replace that file.
+            if order["order"] == "promote" { !is_shortened } else { is_shortened }
+        };
+        let choices = problem["choices"].as_array().map_or(&[][..], Vec::as_slice);
+        let choice = choices.iter().find(keeps_whole_file).or(choices.first());
+        problem["remedy"]["command"].as_str().or_else(|| choice?["command"].as_str())
     }
 
     /// Runs a printed command, and adds the flag that its refusal offers.
@@ -264,9 +282,11 @@ impl Site {
         if self.rows.has("memory=evicting") {
             problems.iter().for_each(|problem| self.give_memory(problem["text"].as_str().unwrap()));
         }
-        seen.retain(|command, _| problems.iter().any(|problem| way_on(problem) == Some(command)));
+        seen.retain(|command, _| {
+            problems.iter().any(|problem| self.way_on(problem) == Some(command))
+        });
         if let Some((problem, command)) =
-            problems.iter().find_map(|problem| Some((problem, way_on(problem)?)))
+            problems.iter().find_map(|problem| Some((problem, self.way_on(problem)?)))
         {
             // What was removed would not take part in the next round.
             let patience = if command.contains("remove") { DEADLINE } else { PATIENCE };
@@ -305,11 +325,6 @@ impl Site {
             () => Ok(()),
         }
     }
-}
-
-/// The remedy of a problem, or else its first choice. The judge decides whether that was allowed to lose writes.
-fn way_on(problem: &Value) -> Option<&str> {
-    problem["remedy"]["command"].as_str().or(problem["choices"][0]["command"].as_str())
 }
 
 /// Whether writes are durable, and a replica of a group with slots is not in sync.

@@ -83,6 +83,8 @@ pub(crate) struct Site {
     pub(crate) source_port: u16,
     /// The processes that do not answer at the moment.
     pub(crate) down: BTreeSet<Victim>,
+    /// The servers whose files have lost their ends. An operator finds them by comparing the files.
+    pub(crate) shortened: BTreeSet<usize>,
     /// The logs of the processes that were replaced.
     pub(crate) old_logs: Vec<String>,
     pub(crate) network: Option<Network>,
@@ -144,6 +146,7 @@ impl Site {
             servers: Vec::new(),
             reference,
             down: BTreeSet::new(),
+            shortened: BTreeSet::new(),
             proxy_ports: (0..rows.number("proxies="))
                 .map(|_| [(); 3].map(|()| free_port()))
                 .collect(),

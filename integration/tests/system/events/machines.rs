@@ -137,6 +137,7 @@ impl Scene<'_> {
                 self.site.servers[*at].lose_power();
                 continue;
             }
+            self.site.shortened.insert(*at);
             let (path, size) = current_file(self.site, *at);
             let kept = size.midpoint(if path == old_path { old_size } else { 0 });
             fs::File::options().write(true).open(path).unwrap().set_len(kept).unwrap();
