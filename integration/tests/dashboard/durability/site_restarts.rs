@@ -15,6 +15,9 @@ const VERSIONS: [fn(RedisOptions) -> RedisOptions; 3] =
 /// For how long the keys with a deadline live, in milliseconds.
 const LIFE_MS: u64 = 2000;
 
+/// What the drill says about a power failure with `appendfsync always`.
+const NO_LOSS: &str = "no acknowledged write would be lost";
+
 struct Site {
     scene: Scene,
     server: RedisOptions,
@@ -152,43 +155,50 @@ fn a_parked_server_can_be_added_as_a_primary() {
     assert_eq!(crate::scene::proxy_of(&dashboard).client().served(&["SET", "key", "1"]), "+OK\r\n");
 }
 
+/// Cuts the power at a moment when the last write is on no disk, if there is one. Returns the acknowledged counter.
+fn lose_power_after_write(site: &mut Site, awaits_unsynced: bool) -> u64 {
+    site.scene.dashboard.kill();
+    let end = Deadline::after(DEADLINE);
+    loop {
+        let count = site.count(30);
+        let servers = &mut site.scene.servers[..2];
+        servers.iter_mut().for_each(RedisServer::freeze);
+        if !awaits_unsynced || servers.iter().all(|server| server.unsynced_bytes() > 0) {
+            servers.iter_mut().for_each(RedisServer::lose_power);
+            return count;
+        }
+        assert!(end.remaining().is_some(), "each write was on a disk at once");
+        servers.iter_mut().for_each(RedisServer::thaw);
+    }
+}
+
+/// Checks the `forecast` of the drill, and that only `everysec` loses writes.
+fn check_power_failure(version: fn(RedisOptions) -> RedisOptions, fsync: &str, forecast: &str) {
+    let mut site = Site::start(version, fsync);
+    site.wait_synced();
+    assert!(site.drill().contains(forecast), "{}", site.drill());
+    site.write_expiring_keys();
+    let is_lossy = fsync == "everysec";
+    let count = lose_power_after_write(&mut site, is_lossy);
+    assert_eq!(site.start_again() < count, is_lossy, "{fsync}");
+}
+
+#[test]
+fn the_newest_servers_lose_no_write_in_a_power_failure_with_fsync_always() {
+    for version in [RedisOptions::redis8, RedisOptions::valkey] {
+        check_power_failure(version, "always", NO_LOSS);
+    }
+}
+
 mod smoke {
     use super::*;
 
-    /// Cuts the power at a moment when the last write is on no disk, if there is one. Returns the acknowledged counter.
-    fn lose_power_after_write(site: &mut Site, awaits_unsynced: bool) -> u64 {
-        site.scene.dashboard.kill();
-        let end = Deadline::after(DEADLINE);
-        loop {
-            let count = site.count(30);
-            let servers = &mut site.scene.servers[..2];
-            servers.iter_mut().for_each(RedisServer::freeze);
-            if !awaits_unsynced || servers.iter().all(|server| server.unsynced_bytes() > 0) {
-                servers.iter_mut().for_each(RedisServer::lose_power);
-                return count;
-            }
-            assert!(end.remaining().is_some(), "each write was on a disk at once");
-            servers.iter_mut().for_each(RedisServer::thaw);
-        }
-    }
-
     #[test]
     fn a_power_failure_of_all_servers_only_loses_writes_without_fsync_always() {
-        let check = |version, fsync: &str, forecast: &str| {
-            let mut site = Site::start(version, fsync);
-            site.wait_synced();
-            assert!(site.drill().contains(forecast), "{}", site.drill());
-            site.write_expiring_keys();
-            let is_lossy = fsync == "everysec";
-            let count = lose_power_after_write(&mut site, is_lossy);
-            assert_eq!(site.start_again() < count, is_lossy, "{fsync}");
-        };
+        let version = RedisOptions::redis7;
         std::thread::scope(|scope| {
-            for version in VERSIONS {
-                scope
-                    .spawn(move || check(version, "always", "no acknowledged write would be lost"));
-            }
-            check(RedisOptions::redis7, "everysec", "up to 2 seconds (appendfsync everysec)");
+            scope.spawn(|| check_power_failure(version, "always", NO_LOSS));
+            check_power_failure(version, "everysec", "up to 2 seconds (appendfsync everysec)");
         });
     }
 }
