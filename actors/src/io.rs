@@ -8,6 +8,8 @@ pub(crate) mod spare_lists;
 mod write_timer;
 
 use std::ops::Range;
+use std::pin::pin;
+use std::task::Context;
 
 use bytes::Bytes;
 
@@ -24,4 +26,13 @@ pub(crate) fn detached(data: &Bytes, range: Range<usize>) -> Bytes {
         Some(_) => data.slice(range),
         None => Bytes::new(),
     }
+}
+
+/// The most bytes of one large value that are read or written before the other clients of the worker continue (INVARIANT N-1).
+pub(crate) const TURN_BYTES_MAX: usize = 256 * 1024;
+
+/// Wakes the task again after the worker has looked at all its sockets. A task that wakes itself would run up to 61 times first.
+pub(crate) fn end_turn(cx: &mut Context<'_>) {
+    // Its first poll defers the waker, and is always pending.
+    let _ = pin!(tokio::task::yield_now()).poll(cx);
 }

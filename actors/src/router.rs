@@ -5,7 +5,7 @@
 //! receives the rule for merging the replies before the first part is sent.
 //!
 //! The router opens connections on first use: one per backend, role, database and protocol version, and
-//! another one for sessions with large replies (`expected_reply`). Requests of a slot that is held,
+//! further ones for sessions with large replies or deep pipelines (`expected_reply`). Requests of a slot that is held,
 //! because it is locked or its assignment changes, are parked and sent later in the same order, as are those
 //! for a lost or silent primary (`outages`, `returned`). Requests of a migrating slot go to the migrator, which returns them when their keys have arrived at the target.
 //!
@@ -29,7 +29,7 @@
 //!
 //! Supervision: started by the worker's supervisor, stops with it. A panic ends the process.
 //!
-//! Bounds: at most two connections per backend of the table, role, database and protocol version. The
+//! Bounds: at most three connections per backend of the table, role, database and protocol version. The
 //! windows of the sessions bound the requests in flight; `parking` bounds the parked ones.
 //!
 //! Invariants: R-1 requests of a batch that use the same connection keep their order; the parts of a

@@ -26,7 +26,7 @@
 //! session ends. Requests in flight are still executed then; their replies are dropped.
 //!
 //! Bounds: the session takes no requests (see `backlog`) when its window is full (`session_max_pipeline`,
-//! `session_window_bytes_max`), or when unsent and expected replies exceed
+//! `session_window_bytes_max`, `bulk`), or when unsent and expected replies exceed
 //! `session_output_pause_bytes` (`reply_sizes`). It closes the client when its unsent replies exceed
 //! `session_output_bytes_max`, or when it holds more than its share while all clients together exceed
 //! `proxy_max_offheap_size`. The supervisor enforces the time limits (`record`).
@@ -34,6 +34,7 @@
 pub(crate) mod address;
 mod authentication;
 mod backlog;
+mod bulk;
 mod client_state;
 mod closing;
 mod commands;
@@ -161,6 +162,8 @@ pub struct SessionActor {
     window: ReplyWindow,
     pipeline: Pipeline,
     reply_sizes: ReplySizes,
+    /// Set while its pipelines are too deep for the shared connections.
+    bulk: Option<Box<bulk::Bulk>>,
     out: OutBuffer,
     pushes: Pushes,
     close_reason: CloseReason,
@@ -226,7 +229,7 @@ impl SessionActor {
     ) -> Self {
         let settings = &worker.settings;
         let limits = authentication::request_limits(settings, client.is_authenticated());
-        let window = ReplyWindow::new(settings.window_limits());
+        let window = ReplyWindow::new(bulk::shared_limits(settings));
         Self {
             input: Input {
                 watch: InputWatch::default(),
@@ -243,6 +246,7 @@ impl SessionActor {
             window: window.expanding(worker.value_codec.clone()),
             pipeline: Pipeline::default(),
             reply_sizes: ReplySizes::default(),
+            bulk: None,
             client,
             worker,
             links,

@@ -13,7 +13,7 @@ use crate::message::request::ForwardBatch;
 /// waits at most for this many bytes: 34 ms on a network of 1 Gbit/s.
 const MEDIUM_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The same on a connection for large replies. It saturates a network of 10 Gbit/s with a round trip
+/// The same on the other connections. It saturates a network of 10 Gbit/s with a round trip
 /// of 6 ms.
 const LARGE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
@@ -43,7 +43,7 @@ impl Admission {
         let bytes_max = match batch.class() {
             ReplyClass::Small => return true,
             ReplyClass::Medium => MEDIUM_BYTES_MAX,
-            ReplyClass::Large => LARGE_BYTES_MAX,
+            ReplyClass::Large | ReplyClass::Bulk => LARGE_BYTES_MAX,
         };
         self.reply_bytes == 0 || self.reply_bytes + batch.reply_bytes(self.first_bytes) <= bytes_max
     }

@@ -156,9 +156,18 @@ impl ReplyWindow {
     /// Whether another request may enter.
     #[must_use]
     pub(crate) fn has_room(&self) -> bool {
-        self.entries.is_empty()
-            || (self.entries.len() < self.limits.requests_max
-                && self.request_bytes < self.limits.bytes_max)
+        self.entries.is_empty() || self.is_below(self.limits)
+    }
+
+    /// Whether the window has reached neither of these limits.
+    #[must_use]
+    pub(crate) fn is_below(&self, limits: WindowLimits) -> bool {
+        self.entries.len() < limits.requests_max && self.request_bytes < limits.bytes_max
+    }
+
+    /// Changes the limits. Requests above the new ones stay in the window.
+    pub(crate) fn set_limits(&mut self, limits: WindowLimits) {
+        self.limits = limits;
     }
 
     /// The bytes of the requests in the window.
@@ -177,6 +186,11 @@ impl ReplyWindow {
     #[must_use]
     pub(crate) fn retained_bytes(&self) -> usize {
         self.held.bytes.len() + self.segment_bytes
+    }
+
+    /// The ticket of the request whose reply leaves next.
+    pub(crate) fn oldest_ticket(&self) -> Ticket {
+        Ticket::from_number(self.head)
     }
 
     /// The ticket of the next request.

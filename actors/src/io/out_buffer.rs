@@ -21,6 +21,8 @@ use bytes::Bytes;
 use net::{Socket, socket};
 use tokio::io::AsyncWrite;
 
+use super::{TURN_BYTES_MAX, end_turn};
+
 /// Pieces up to this size are copied into the tail. A copy of 4 KB is cheaper than a reference count
 /// and an entry of the vectored write.
 pub(crate) const COPY_BYTES_MAX: usize = 4 * 1024;
@@ -140,7 +142,8 @@ impl OutBuffer {
     }
 
     /// Writes until all bytes are written or the socket is full. Returns the number of bytes that this
-    /// call has written, and `Pending` if bytes remain. Then it has registered the waker.
+    /// call has written, and `Pending` if bytes remain. Then it has registered the waker. A piece above [`TURN_BYTES_MAX`] takes
+    /// several calls.
     ///
     /// # Errors
     /// Errors of the socket; `WriteZero` if it accepts no bytes.
@@ -158,6 +161,10 @@ impl OutBuffer {
                 Poll::Ready(Ok(count)) => {
                     self.advance(count);
                     written += count;
+                    if written >= TURN_BYTES_MAX && self.is_within_large_piece() {
+                        end_turn(cx);
+                        return (written, Poll::Pending);
+                    }
                 }
                 Poll::Ready(Err(error)) => return (written, Poll::Ready(Err(error))),
                 Poll::Pending => {
@@ -236,6 +243,10 @@ impl OutBuffer {
         }
     }
 
+    fn is_within_large_piece(&self) -> bool {
+        self.segments.front().is_some_and(|piece| piece.len() > TURN_BYTES_MAX)
+    }
+
     fn seal_tail(&mut self) {
         if self.tail.len() == self.tail_written {
             self.tail.clear();
@@ -262,8 +273,11 @@ impl OutBuffer {
         let pieces = self.segments.iter().map(|segment| &segment[..]).chain([tail]);
         let mut count = 0;
         for (slice, piece) in slices.iter_mut().zip(pieces) {
-            *slice = IoSlice::new(piece);
+            *slice = IoSlice::new(piece.get(..TURN_BYTES_MAX).unwrap_or(piece));
             count += 1;
+            if piece.len() > TURN_BYTES_MAX {
+                break;
+            }
         }
         let slices = slices.get(..count).unwrap_or_default();
         let written = ready!(Pin::new(io).poll_write_vectored(cx, slices));

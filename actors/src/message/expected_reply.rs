@@ -9,6 +9,7 @@
 //! | `Small`  | shared                 | at once                                                 |
 //! | `Medium` | shared                 | while the expected replies fit into a limit in bytes    |
 //! | `Large`  | for large replies      | likewise                                                |
+//! | `Bulk`   | for deep pipelines     | likewise                                                |
 //!
 //! INVARIANT X-1: all requests in flight of a session have the same class. Otherwise a later request
 //! could overtake an earlier one. `session::reply_sizes` changes the class only when no request is in
@@ -24,6 +25,8 @@ pub(crate) enum ReplyClass {
     /// Larger replies, and the replies of a new session, whose size is unknown.
     Medium,
     Large,
+    /// Instead of `Small` and `Medium`, for a session with many or large requests: see `session/bulk.rs`.
+    Bulk,
 }
 
 /// A class, and an expected size in steps of about a third.
@@ -47,6 +50,15 @@ impl ExpectedReply {
             ReplyClass::Small => Self::default(),
             ReplyClass::Medium => Self((1 << CLASS_SHIFT) | step_of(bytes)),
             ReplyClass::Large => Self((2 << CLASS_SHIFT) | step_of(bytes)),
+            ReplyClass::Bulk => Self((3 << CLASS_SHIFT) | step_of(bytes)),
+        }
+    }
+
+    /// The same size for a session on the bulk connection. Large replies keep their own connection.
+    pub(crate) fn in_bulk(self) -> Self {
+        match self.class() {
+            ReplyClass::Large => self,
+            _ => Self((3 << CLASS_SHIFT) | (self.0 & STEP_MASK)),
         }
     }
 
@@ -54,7 +66,8 @@ impl ExpectedReply {
         match self.0 >> CLASS_SHIFT {
             0 => ReplyClass::Small,
             1 => ReplyClass::Medium,
-            _ => ReplyClass::Large,
+            2 => ReplyClass::Large,
+            _ => ReplyClass::Bulk,
         }
     }
 

@@ -3,8 +3,8 @@
 //! A backend keeps its index as long as a slot needs it. Then its connections are closed, and another
 //! backend may get the index.
 //!
-//! Bounds: two connections per backend of the slot table, database and protocol version in use. The
-//! second one is for large replies.
+//! Bounds: three connections per backend of the slot table, database and protocol version in use: the shared
+//! one, and on first use those for large replies and for deep pipelines (`expected_reply`).
 
 use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
@@ -36,7 +36,7 @@ pub(super) struct Conn {
 struct Backend {
     addr: BackendAddr,
     role: BackendRole,
-    /// Two per database and protocol version: the shared one, and the one for large replies.
+    /// In the order of [`conn_index`].
     conns: Vec<Option<Conn>>,
     /// Those of clients that have enabled tracking.
     tracking: Vec<Conn>,
@@ -68,6 +68,17 @@ impl Backend {
         }
         self.tracking.get(index)
     }
+}
+
+/// The position of a connection among those of its backend.
+fn conn_index(mode: ConnMode, class: ReplyClass) -> usize {
+    let mode_index = 2 * usize::from(mode.database) + usize::from(mode.protocol == Protocol::Resp3);
+    let class_index = match class {
+        ReplyClass::Small | ReplyClass::Medium => 0,
+        ReplyClass::Large => 1,
+        ReplyClass::Bulk => 2,
+    };
+    3 * mode_index + class_index
 }
 
 #[derive(Default)]
@@ -140,9 +151,7 @@ impl Backends {
         if mode.tracking.is_some() {
             return entry.tracking_conn(mode, open);
         }
-        let index = 4 * usize::from(mode.database)
-            + 2 * usize::from(mode.protocol == Protocol::Resp3)
-            + usize::from(class == ReplyClass::Large);
+        let index = conn_index(mode, class);
         if entry.conns.len() <= index {
             entry.conns.resize_with(index + 1, || None);
         }

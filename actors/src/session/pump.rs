@@ -15,11 +15,14 @@ use tokio_util::io::poll_read_buf;
 
 use super::entry::units;
 use super::large_requests::{LARGE_REQUEST_BYTES, take_read};
-use super::{Phase, SessionActor, backlog, handover, pipeline, replica_link, replies, tracking};
+use super::{
+    Phase, SessionActor, backlog, bulk, handover, pipeline, replica_link, replies, tracking,
+};
 use crate::client::record::ClientRecord;
 use crate::client::window::{
     SlowRecorder, continue_expanding, is_within_read, take_largest_expanded, waits_for_client,
 };
+use crate::io::{TURN_BYTES_MAX, end_turn};
 use crate::message::client_error::CloseReason;
 use crate::stats::slow_log;
 use crate::stats::slow_log::{Parts, Slow, wrapped};
@@ -27,6 +30,9 @@ use crate::worker::Worker;
 
 /// The most reads before the other clients of the worker continue.
 const READS_PER_TURN: usize = 4;
+
+/// A session with a deep pipeline reads once per turn, and at most this much. Its requests take the worker about 0.05 ms.
+const BULK_READ_BYTES: usize = 32 * 1024;
 
 /// The most bytes that are read from a client while a blocking command runs. If it sends more, the proxy
 /// does not notice that it disconnects.
@@ -115,6 +121,9 @@ impl SessionActor {
             } else if self.out.is_stalled() {
                 backlog::fill(self, cx)?;
             }
+        }
+        if self.bulk.is_some() {
+            bulk::adapt(self, cx);
         }
         if self.phase == Phase::Draining && self.window.is_empty() && self.out.is_empty() {
             return self.finish(cx);
@@ -210,15 +219,23 @@ impl SessionActor {
             if is_between_pieces {
                 pipeline::begin_piece(self);
             }
-            let Some(data) = data else { continue };
+            let Some(data) = data else {
+                if self.input.partial.len() >= TURN_BYTES_MAX && !self.input.is_half_closed {
+                    break;
+                }
+                continue;
+            };
             if !pipeline::admit_bytes(self, data.len()) {
                 self.drain(CloseReason::ServerLost);
                 return Ok(());
             }
             self.take_requests(data);
+            if self.bulk.is_some() {
+                break;
+            }
         }
         // There may be more data, for which the socket does not wake the session again.
-        cx.waker().wake_by_ref();
+        end_turn(cx);
         Ok(())
     }
 
@@ -295,11 +312,15 @@ impl SessionActor {
         let (io, backlog) = (&mut self.io, &mut self.input.backlog);
         let (read, data) = if is_large {
             self.input.large.reserve(&mut self.input.partial, self.input.missing);
-            (backlog.poll_read(io, cx, &mut self.input.partial), None)
+            let mut buffer = (&mut self.input.partial).limit(TURN_BYTES_MAX);
+            (backlog.poll_read(io, cx, &mut buffer), None)
         } else {
             let mut arena = self.worker.io.arena.borrow_mut();
-            let mut buffer =
-                arena.begin(&self.input.partial).limit(self.input.large.read_bytes_max());
+            let mut bytes_max = self.input.large.read_bytes_max();
+            if self.bulk.is_some() {
+                bytes_max = bytes_max.min(BULK_READ_BYTES);
+            }
+            let mut buffer = arena.begin(&self.input.partial).limit(bytes_max);
             let read = backlog.poll_read(io, cx, &mut buffer);
             let is_some = matches!(read, Poll::Ready(Ok(count)) if count > 0);
             let data = is_some.then(|| take_read(&mut arena, &self.input.framer));

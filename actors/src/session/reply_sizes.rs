@@ -57,6 +57,8 @@ pub(super) struct ReplySizes {
     /// Whether replies are small and no change is pending. Most sessions are in this state, and then
     /// requests and replies need no further computation.
     is_steady: bool,
+    /// Whether the session uses the bulk connection, unless its replies are large.
+    is_bulk: bool,
     /// The estimate for requests whose replies may be large.
     expected: ExpectedReply,
     /// The estimate for all other requests.
@@ -75,6 +77,7 @@ impl Default for ReplySizes {
             next_class: class,
             smaller_batches: 0,
             is_steady: false,
+            is_bulk: false,
             expected: ExpectedReply::FIRST,
             expected_small: ExpectedReply::new(class, 0),
         }
@@ -114,6 +117,12 @@ impl ReplySizes {
             self.class = self.next_class;
             self.refresh();
         }
+    }
+
+    /// Changes to the bulk connection, or back. No request may be in flight.
+    pub(super) fn set_bulk(&mut self, is_bulk: bool) {
+        self.is_bulk = is_bulk;
+        self.refresh();
     }
 
     /// The estimate for a request.
@@ -176,7 +185,7 @@ impl ReplySizes {
         // class costs a round trip.
         let is_small = match self.next_class {
             ReplyClass::Small => self.bytes <= SMALL_BYTES_MAX,
-            ReplyClass::Medium | ReplyClass::Large => self.bytes <= SMALL_BYTES_MAX / 2,
+            _ => self.bytes <= SMALL_BYTES_MAX / 2,
         };
         self.next_class = if is_large || (was_large && self.smaller_batches < SMALLER_BATCHES_MIN) {
             ReplyClass::Large
@@ -217,8 +226,16 @@ impl ReplySizes {
         self.is_steady = self.class == ReplyClass::Small
             && self.next_class == ReplyClass::Small
             && self.begun == 0;
-        self.expected = ExpectedReply::new(self.class, self.bytes);
+        self.expected = if self.is_unknown {
+            ExpectedReply::FIRST
+        } else {
+            ExpectedReply::new(self.class, self.bytes)
+        };
         self.expected_small = ExpectedReply::new(self.class, 0);
+        if self.is_bulk {
+            self.expected = self.expected.in_bulk();
+            self.expected_small = self.expected_small.in_bulk();
+        }
     }
 }
 

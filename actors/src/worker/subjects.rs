@@ -37,6 +37,8 @@ pub(crate) struct WorkerIo {
     pub(crate) spans: RefCell<Vec<resp::request::Span>>,
     /// Requests for the router.
     pub(crate) batches: LocalQueue<RouteBatch>,
+    /// When a session last took requests for the shared connections.
+    pub(crate) light_request_ms: Cell<u64>,
 }
 
 /// What is recorded about requests, besides the counters.

@@ -18,7 +18,7 @@ use crate::message::reply::{Reply, Ticket};
 use crate::message::route_batch::RouteBatch;
 use crate::session::commands::{DeferredReply, OnDisconnect};
 use crate::session::reply_writer::ReplyWriter;
-use crate::session::{Phase, SessionActor, authentication};
+use crate::session::{Phase, SessionActor, authentication, bulk};
 use crate::stats::reject_reason::RejectReason;
 use crate::stats::slow_log::Stamps;
 
@@ -35,6 +35,7 @@ impl SessionActor {
         if position < batch.data.len() {
             take_other_requests(self, &mut batch, position);
         }
+        bulk::classify(self, &mut batch);
         send(self, batch);
     }
 
@@ -53,6 +54,9 @@ impl SessionActor {
         if self.window.is_empty() {
             self.client.record.progress_ms.set(self.worker.clock.now_ms());
             self.reply_sizes.renew_class();
+            if self.bulk.is_some() {
+                bulk::begin_burst(self);
+            }
         }
         self.stages.waits_for_replies = false;
     }
