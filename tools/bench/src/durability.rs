@@ -1,7 +1,6 @@
 //! The cost of durable writes: products with one primary and one replica, with the modes `off` and `on`, and one with two replicas.
 
 pub(crate) mod fsync;
-mod relay;
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -20,7 +19,7 @@ use crate::operations::generator::{Generator, Pipeline};
 use crate::processes::{Process, Processes};
 use crate::programs::Programs;
 use crate::targets::{TargetKind, free_addr};
-use crate::tell;
+use crate::{relay, tell};
 
 const KEYS: u32 = 1000;
 
@@ -36,23 +35,34 @@ const ROWS: [(&str, usize, usize, bool); 8] = [
     ("SET", 1, 1, true),
 ];
 
-struct Product {
-    proxy: SocketAddr,
-    primary: SocketAddr,
+/// A dashboard, a proxy and one group.
+pub(crate) struct Product {
+    pub(crate) proxy: SocketAddr,
+    pub(crate) primary: SocketAddr,
     _processes: Vec<Process>,
     _dir: TempDir,
 }
 
 impl Product {
+    /// Starts a product with durable writes and one replica. `kind` selects the build of Keyway.
+    pub(crate) fn durable(
+        processes: &Processes,
+        programs: &Programs,
+        kind: TargetKind,
+    ) -> Result<Self> {
+        Self::start(processes, programs, kind, "on", (1, false), None)
+    }
+
     fn start(
         processes: &Processes,
         programs: &Programs,
+        kind: TargetKind,
         mode: &str,
         (replicas, is_far): (usize, bool),
         fsync: Option<&str>,
     ) -> Result<Self> {
         let dir = tempfile::tempdir().context("create a temporary directory")?;
-        let keyway = std::path::absolute(&programs.proxy(TargetKind::Keyway)?.path)?;
+        let keyway = std::path::absolute(&programs.proxy(kind)?.path)?;
         let command = |program: &Path, line: &str| {
             let mut command = Command::new(program);
             command
@@ -170,8 +180,9 @@ pub(crate) fn measure(
     seconds: u32,
 ) -> Result<String> {
     let start = |is_far| {
-        let one =
-            |mode, replicas| Product::start(processes, programs, mode, (replicas, is_far), None);
+        let one = |mode, replicas| {
+            Product::start(processes, programs, TargetKind::Keyway, mode, (replicas, is_far), None)
+        };
         anyhow::Ok([one("off", 1)?, one("on", 1)?, one("on", 2)?])
     };
     let (near, far) = (start(false)?, start(true)?);

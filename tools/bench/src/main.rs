@@ -12,6 +12,7 @@
 //! migrations (bulk_move.rs), `--unread` the effect of clients that do not read large replies
 //! (unread.rs), and `--instructions` the instructions per request (instructions.rs). `--security`
 //! measures TLS and restricted users (security.rs), and `--operations` transactions, queues and more (operations.rs).
+//! `--neighbours` measures a light client beside heavy ones (neighbours.rs).
 //!
 //! The most important result is the CPU time of the proxy per request. Requests per second are
 //! limited by the machine, because load generator, proxy and servers run on it together.
@@ -31,10 +32,12 @@ mod load;
 mod machine;
 mod measure;
 mod migration;
+mod neighbours;
 mod operations;
 mod outages;
 mod processes;
 mod programs;
+mod relay;
 mod report;
 mod security;
 mod targets;
@@ -53,6 +56,7 @@ use clap::{Parser, value_parser};
 
 use crate::load::Load;
 use crate::machine::Machine;
+use crate::neighbours::Neighbours;
 use crate::processes::Processes;
 use crate::programs::Programs;
 use crate::report::{Report, Rounds, significant};
@@ -164,6 +168,10 @@ struct Options {
     #[arg(long, conflicts_with_all = ["seconds", "only", "targets", "baseline", "floors", "fills", "migration", "bulk_move", "unread", "instructions", "security", "operations", "durability", "keys", "hot_reads"])]
     outages: bool,
 
+    /// Measure the latency of a light client beside heavy ones instead.
+    #[arg(long, conflicts_with_all = ["only", "floors", "fills", "migration", "bulk_move", "unread", "instructions", "security", "operations", "durability", "keys", "hot_reads", "outages"])]
+    neighbours: bool,
+
     /// Also write the report to this file.
     #[arg(long, value_name = "FILE")]
     markdown: Option<PathBuf>,
@@ -264,6 +272,15 @@ fn run(options: &Options, processes: &Processes) -> Result<bool> {
             options,
             &security::measure(processes, &programs, options.rounds, options.seconds)?,
         )?;
+        return Ok(true);
+    }
+    if options.neighbours {
+        let mut kinds = options.kinds();
+        // It shares no connection.
+        kinds.retain(|kind| *kind != TargetKind::Haproxy);
+        let programs = &options.programs(&kinds)?;
+        let Options { rounds, seconds, .. } = *options;
+        publish(options, &Neighbours { processes, programs, rounds, seconds }.measure(&kinds)?)?;
         return Ok(true);
     }
     if let Some(report) = measure_keyway(options, processes)? {

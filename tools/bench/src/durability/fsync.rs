@@ -9,6 +9,7 @@ use crate::measure::{Spread, ratio_cell};
 use crate::operations::generator::Pipeline;
 use crate::processes::Processes;
 use crate::programs::Programs;
+use crate::targets::TargetKind;
 use crate::tell;
 
 /// The clients, and their pipeline.
@@ -30,7 +31,9 @@ pub(crate) fn measure(
     rounds: u32,
     seconds: u32,
 ) -> Result<String> {
-    let start = |fsync| Product::start(processes, programs, "on", (1, false), Some(fsync));
+    let start = |fsync| {
+        Product::start(processes, programs, TargetKind::Keyway, "on", (1, false), Some(fsync))
+    };
     let everysec = start("everysec")?;
     let always = start("always")?;
     let request = format!("SET key:# {}", "x".repeat(64));

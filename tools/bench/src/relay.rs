@@ -14,7 +14,7 @@ const ONE_WAY: Duration = Duration::from_micros(500);
 const PIECES_MAX: usize = 1024;
 
 /// Returns the address that leads to a server.
-pub(super) fn start(server: SocketAddr) -> io::Result<SocketAddr> {
+pub(crate) fn start(server: SocketAddr) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let addr = listener.local_addr()?;
     thread::spawn(move || {
