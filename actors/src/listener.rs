@@ -12,7 +12,8 @@
 //! It runs on the thread of the first worker, so a new connection wakes at most the thread that serves it. With TLS, it has its own
 //! thread, so that handshakes delay nothing else (`admission.rs`).
 //!
-//! Bounds: `proxy_max_clients`. A client above the limit gets the error of Redis and is closed. So is
+//! Bounds: `proxy_max_clients`. A client above the limit gets the error of Redis and is closed, unless it can take the
+//! place of one that waits for a slow server (`worker/places.rs`). So is
 //! a client that connects before the proxy is online, unless the port opens only then
 //! ([`ClientSocket`]), and a client whose socket would use a file descriptor that is reserved for
 //! backends, the admin API and files.
@@ -126,7 +127,7 @@ impl ListenerActor {
     /// lowest free number: all lower ones are in use then, and the rest is reserved for other files.
     #[must_use]
     pub fn reserving_from(self, descriptor_end: RawFd) -> Self {
-        self.admission.descriptor_end.set(descriptor_end);
+        self.admission.shared.places.reserve_from(descriptor_end);
         self
     }
 

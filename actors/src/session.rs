@@ -311,7 +311,9 @@ impl Handler<CloseSession> for SessionActor {
     type Result = ();
 
     fn handle(&mut self, order: CloseSession, ctx: &mut Self::Context) {
-        if !closing::close_later(self, order.0) {
+        if order.0 == CloseReason::Displaced {
+            closing::give_place(self, ctx);
+        } else if !closing::close_later(self, order.0) {
             self.close(order.0, ctx);
         }
     }

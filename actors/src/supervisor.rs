@@ -7,6 +7,7 @@
 //! | `SubscriberArrived` | a task   | starts the session of a subscriber of another process    |
 //! | `SessionEnded` | SessionActor  | removes the session; the last one completes a drain      |
 //! | `MakeRoom`     | SessionActor  | closes the largest client at the memory limit            |
+//! | `FreePlace`    | ListenerActor | closes a client that waits for a slow server: see `places` |
 //! | `ClientIdle`   | SessionActor  | keeps the client without a session: see `idle_clients`   |
 //! | `ClientActive` | the socket of an idle client | starts its next session                         |
 //! | `Ask`          | Workers       | runs a function of the caller on the worker's thread     |
@@ -20,6 +21,7 @@
 //! Bounds: `proxy_max_clients`, which the listener checks before it sends a client.
 
 pub(crate) mod idle_clients;
+pub(crate) mod places;
 pub(crate) mod sweep;
 
 use std::cell::{Cell, RefCell, RefMut};
@@ -144,6 +146,7 @@ pub struct SupervisorActor {
     next_idle: u64,
     /// Whether a client was closed for its memory since the last sweep.
     has_made_room: Cell<bool>,
+    offer: places::Offer,
     ticks: u64,
     cpu: CpuMeter,
     is_draining: bool,
@@ -167,6 +170,7 @@ impl SupervisorActor {
             active_to: None,
             next_idle: 0,
             has_made_room: Cell::new(false),
+            offer: places::Offer::default(),
             ticks: 0,
             cpu: CpuMeter::default(),
             is_draining: false,
@@ -364,6 +368,7 @@ impl SupervisorActor {
             self.worker.io.pipes.close_empty();
             self.worker.counters.busy.set(self.cpu.read());
         }
+        self.offer_places();
         if self.ticks.is_multiple_of(TICKS_PER_SWEEP) {
             self.sweep();
         } else {

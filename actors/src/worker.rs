@@ -16,6 +16,7 @@ mod lifecycle;
 pub(crate) mod load;
 mod pause;
 mod placement;
+mod places;
 mod replica_leases;
 mod settings;
 mod spares;
@@ -68,6 +69,7 @@ pub use self::counters::{CommandCounters, WorkerCounters};
 pub use self::lifecycle::Lifecycle;
 pub(crate) use self::pause::{Pause, PauseOrder};
 pub use self::placement::SharedPlacement;
+use self::places::Places;
 pub use self::replica_leases::ReplicaLeases;
 pub use self::settings::Settings;
 use self::settings::dialect_of;
@@ -97,6 +99,7 @@ pub struct Shared {
     pub counters: Vec<Arc<WorkerCounters>>,
     /// The bytes that all clients hold together.
     pub buffered: BufferGauge,
+    pub(crate) places: Places,
     /// The address for clients.
     pub listen: SocketAddr,
     /// When the proxy started.
@@ -213,6 +216,7 @@ impl Shared {
             thresholds: Thresholds::new(&settings.config),
             counters,
             buffered: BufferGauge::new(settings.config.proxy_max_offheap_size),
+            places: Places::new(settings.config.proxy_max_clients, workers),
             commands: Arc::new(commands),
             settings: Arc::new(settings),
             listen,

@@ -26,6 +26,9 @@ const IDLE_MS: u64 = 10_000;
 /// at once, a reset could destroy the reply.
 const LINGER_MS: u64 = 1000;
 
+/// A session that has waited for a server for this long watches for the end of its input, also if it takes no further requests.
+pub(crate) const WATCHED_AFTER_MS: u64 = 100;
+
 /// The types of clients that CLIENT LIST and CLIENT KILL distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClientType {
@@ -162,6 +165,8 @@ pub(crate) struct ClientRecord {
     pub(crate) is_addressed: Cell<bool>,
     /// Whether the supervisor has requested the session to close the client.
     pub(crate) is_closing: Cell<bool>,
+    /// Whether the client has closed its connection, or its sending side.
+    pub(crate) has_left: Cell<bool>,
 }
 
 impl ClientRecord {
@@ -200,6 +205,7 @@ impl ClientRecord {
             lingering_ms: Cell::default(),
             is_addressed: Cell::default(),
             is_closing: Cell::default(),
+            has_left: Cell::default(),
         }
     }
 
@@ -298,6 +304,13 @@ impl ClientRecord {
             return Some(CloseReason::PartialRequest);
         }
         is_over(self.read_ms.get(), config.session_recv_timeout).then_some(CloseReason::Idle)
+    }
+
+    /// Whether a request is still without a reply, so long after the last bytes of the client. It has no other replies to read.
+    pub(crate) fn has_waited(&self, time_ms: u64, now_ms: u64) -> bool {
+        self.in_flight.get() > 0
+            && self.unsent_bytes.get() == 0
+            && now_ms >= self.read_ms.get() + time_ms
     }
 
     /// Whether the client has sent nothing for [`IDLE_MS`] and waits for nothing.

@@ -7,7 +7,7 @@
 //! Bounds: both handshakes together have `session_auth_timeout`. Above [`HANDSHAKES_MAX`], a new one replaces the oldest, so
 //! connections that stay silent cannot lock clients out.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
@@ -35,6 +35,7 @@ use crate::audit::{AuditEntry, RefusalKind};
 use crate::client::handed_client::Arrival;
 use crate::message::client_error::text;
 use crate::stats::log_limit::{LinesPerSecond, LogLimit};
+use crate::supervisor::places::FreePlace;
 use crate::supervisor::{NewClient, SupervisorActor};
 use crate::worker::load::least_loaded;
 use crate::worker::{ClientSlot, Shared};
@@ -71,8 +72,6 @@ pub(super) struct Admission {
     workers: Vec<Addr<SupervisorActor>>,
     tls: Option<TlsServer>,
     load_balancers: Networks,
-    /// Sockets of clients have descriptors below this number.
-    pub(super) descriptor_end: Cell<RawFd>,
     /// By the id of their clients.
     handshakes: RefCell<BTreeMap<u64, AbortHandle>>,
     handshake_ended: Notify,
@@ -94,7 +93,6 @@ impl Admission {
                 .then(|| Tls::installed().server(config.tls_auth_clients))
                 .flatten(),
             load_balancers: config.load_balancers(),
-            descriptor_end: Cell::new(RawFd::MAX),
             handshakes: RefCell::default(),
             handshake_ended: Notify::new(),
             descriptor_refusals: RefCell::default(),
@@ -217,18 +215,33 @@ impl Admission {
             let is_loading = self.shared.disconnects_on_failure();
             return Some(if is_loading { text::LOADING_NOT_ONLINE } else { text::NOT_ONLINE });
         }
-        (self.shared.clients() >= self.shared.settings.config.proxy_max_clients).then(|| {
-            if let Some(refused) = self.limit_refusals.borrow_mut().occurred(Instant::now()) {
-                warn!(self.log, "clients refused: raise `proxy_max_clients`"; "clients" => refused,
-                    "limit" => self.shared.settings.config.proxy_max_clients, "peer" => %peer);
-            }
-            self.shared.clients_refused.fetch_add(1, Ordering::Relaxed);
-            text::MAX_CLIENTS
-        })
+        let limit = self.shared.settings.config.proxy_max_clients;
+        let clients = self.shared.clients();
+        // The clients whose places were claimed count until their worker has closed them.
+        if clients < limit || (clients <= limit + limit / 2 && self.claim_place()) {
+            return None;
+        }
+        if let Some(refused) = self.limit_refusals.borrow_mut().occurred(Instant::now()) {
+            warn!(self.log, "clients refused: raise `proxy_max_clients`"; "clients" => refused,
+                "limit" => limit, "peer" => %peer);
+        }
+        self.shared.clients_refused.fetch_add(1, Ordering::Relaxed);
+        Some(text::MAX_CLIENTS)
+    }
+
+    /// Lets a worker close a client that waits for a slow server. Returns false if there is none.
+    #[expect(clippy::disallowed_methods, reason = "BOUND: one message per offered place")]
+    fn claim_place(&self) -> bool {
+        let worker = self.shared.places.claim().and_then(|index| self.workers.get(index));
+        worker.inspect(|worker| worker.do_send(FreePlace)).is_some()
     }
 
     fn lack_of_descriptors(&self, descriptor: RawFd) -> Option<&'static str> {
-        if descriptor < self.descriptor_end.get() {
+        let are_few_left = self.shared.places.note_descriptor(descriptor);
+        if are_few_left {
+            self.claim_place();
+        }
+        if !self.shared.places.is_reserved(descriptor) {
             return None;
         }
         if let Some(refused) = self.descriptor_refusals.borrow_mut().occurred(Instant::now()) {

@@ -322,6 +322,8 @@ pub enum CloseReason {
     OutputLimit,
     /// All clients together exceeded `proxy_max_offheap_size`.
     BufferLimit,
+    /// It has waited for a slow server, and a new client needs its place: see `supervisor/places.rs`.
+    Displaced,
     /// The client sent an HTTP request, or another foreign protocol.
     Http,
     /// CLIENT KILL, or the login of an ACL user is no longer valid.
@@ -357,6 +359,7 @@ impl CloseReason {
             Self::SlowReader => "slow_reader",
             Self::OutputLimit => "output_limit",
             Self::BufferLimit => "buffer_limit",
+            Self::Displaced => "displaced",
             Self::Http => "http",
             Self::Killed => "killed",
             Self::BrokenReply => "broken_reply",

@@ -317,6 +317,13 @@ impl ReplyReceiver {
         }
     }
 
+    /// The proxy closes the client, which may repeat its requests. So those that are still held are not sent.
+    pub(crate) fn give_up(&self) {
+        if let Some(queue) = self.queue() {
+            queue.left_ms.store(u64::MAX, Ordering::Relaxed);
+        }
+    }
+
     /// Sets the result of [`ReplyTo::is_watching`].
     pub(crate) fn set_watching(&self, is_watching: bool) {
         if let Some(queue) = self.queue() {

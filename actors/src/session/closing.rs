@@ -2,6 +2,8 @@
 //!
 //! Bounds: the client is closed after at most [`UNBLOCK_TIMEOUT_MS`], or [`LAST_REPLY_TIMEOUT_MS`].
 
+use actix::Context;
+
 use super::interruption::Cause;
 use super::{Phase, SessionActor};
 use crate::message::client_error::CloseReason;
@@ -43,6 +45,15 @@ pub(super) fn close_later(session: &mut SessionActor, reason: CloseReason) -> bo
     record.lingering_ms.set(Some(session.worker.clock.now_ms() + limit_ms));
     session.drain(reason);
     true
+}
+
+/// Closes a client at once because a new one needs its place. It only has a blocking command if it has left.
+pub(super) fn give_place(session: &mut SessionActor, ctx: &mut Context<SessionActor>) {
+    // INVARIANT R-8 decides about the requests of a client that has left. A client without replies repeats none.
+    if !session.client.record.has_left.get() && !session.window.is_muted() {
+        session.client.replies.give_up();
+    }
+    session.close(CloseReason::Displaced, ctx);
 }
 
 /// Closes a client that may have missed a message, after the replies to its requests in flight.

@@ -18,7 +18,7 @@ use super::large_requests::{LARGE_REQUEST_BYTES, take_read};
 use super::{
     Phase, SessionActor, backlog, bulk, handover, pipeline, replica_link, replies, tracking,
 };
-use crate::client::record::ClientRecord;
+use crate::client::record::{ClientRecord, WATCHED_AFTER_MS};
 use crate::client::window::{
     SlowRecorder, continue_expanding, is_within_read, take_largest_expanded, waits_for_client,
 };
@@ -255,9 +255,11 @@ impl SessionActor {
         Err(reason)
     }
 
-    /// Notices if a client gives up its requests, although the session takes no further ones now (INVARIANT R-8).
+    /// Notices if a client gives up its requests, although the session takes no further ones now (INVARIANT R-8, N-2).
     fn watch_held_client(&mut self, cx: &mut TaskContext<'_>) {
-        if self.worker.servers.is_holding.get()
+        let has_waited =
+            self.client.record.has_waited(WATCHED_AFTER_MS, self.worker.clock.now_ms());
+        if (has_waited || self.worker.servers.is_holding.get())
             && self.phase == Phase::Open
             && !self.input.is_half_closed
             && self.input.partial.is_empty()
@@ -269,6 +271,7 @@ impl SessionActor {
 
     #[cold]
     fn note_left(&self) {
+        self.client.record.has_left.set(true);
         // INVARIANT R-8. A client that awaits no reply has given up nothing, and will not repeat its writes.
         let is_input_muted = self.input.stalled.is_empty() || self.client.is_muted();
         if self.window.is_muted() && is_input_muted {
