@@ -3,6 +3,7 @@
 
 pub(crate) mod blocked_clients;
 pub mod handed_client;
+mod memory;
 pub(crate) mod monitors;
 pub(crate) mod record;
 pub(crate) mod replicas;

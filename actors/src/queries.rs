@@ -13,6 +13,7 @@
 
 pub mod server_info;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -30,6 +31,7 @@ use crate::stats::readiness::Finding;
 use crate::stats::slow_log::SlowRequest;
 use crate::stats::usage::Usage;
 use crate::stats::{readiness, slow_log};
+use crate::supervisor::sweep::MakeRoom;
 use crate::supervisor::{Ask, SupervisorActor};
 use crate::worker::Shared;
 
@@ -119,6 +121,8 @@ pub struct CommandCalls {
 struct WorkerActors {
     supervisor: Addr<SupervisorActor>,
     router: Addr<RouterActor>,
+    /// Whether a [`MakeRoom`] is on its way to the supervisor.
+    needs_room: AtomicBool,
 }
 
 /// All workers of the proxy. See the module.
@@ -158,7 +162,28 @@ impl Workers {
         router: Addr<RouterActor>,
     ) {
         if let Some(actors) = self.actors.get(index) {
-            actors.get_or_init(|| WorkerActors { supervisor, router });
+            actors.get_or_init(|| WorkerActors {
+                supervisor,
+                router,
+                needs_room: AtomicBool::new(false),
+            });
+        }
+    }
+
+    /// The memory limit is exceeded, and any worker may have the client to close.
+    #[expect(clippy::disallowed_methods, reason = "BOUND: one message per worker at a time")]
+    pub(crate) fn make_room(&self) {
+        for actors in self.actors.iter().filter_map(OnceLock::get) {
+            if !actors.needs_room.swap(true, Ordering::Relaxed) {
+                actors.supervisor.do_send(MakeRoom);
+            }
+        }
+    }
+
+    /// A worker has received its [`MakeRoom`].
+    pub(crate) fn note_room_made(&self, index: usize) {
+        if let Some(actors) = self.actors.get(index).and_then(OnceLock::get) {
+            actors.needs_room.store(false, Ordering::Relaxed);
         }
     }
 

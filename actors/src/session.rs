@@ -28,7 +28,7 @@
 //! Bounds: the session takes no requests (see `backlog`) when its window is full (`session_max_pipeline`,
 //! `session_window_bytes_max`, `bulk`), or when unsent and expected replies exceed
 //! `session_output_pause_bytes` (`reply_sizes`). It closes the client when its unsent replies exceed
-//! `session_output_bytes_max`, or when it holds more than its share while all clients together exceed
+//! `session_output_bytes_max`, or when it has the highest `MemoryRank` while all clients together exceed
 //! `proxy_max_offheap_size`. The supervisor enforces the time limits (`record`).
 
 pub(crate) mod address;
@@ -60,7 +60,6 @@ mod suspension;
 mod tracking;
 mod transaction;
 
-use std::cell::Cell;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Waker;
@@ -82,7 +81,6 @@ use crate::message::client_error::{CloseReason, text};
 use crate::queries::Workers;
 use crate::router::RouterActor;
 use crate::subscribers::Subscribers;
-use crate::supervisor::sweep::MakeRoom;
 use crate::supervisor::{SessionEnded, SupervisorActor};
 use crate::worker::{BufferGauge, ClientSlot, Worker};
 use client_state::ClientState;
@@ -107,8 +105,6 @@ pub struct DrainSession;
 pub(crate) struct Links {
     pub(crate) router: Addr<RouterActor>,
     pub(crate) supervisor: Addr<SupervisorActor>,
-    /// Whether a [`MakeRoom`] is on its way to the supervisor.
-    pub(crate) needs_room: Cell<bool>,
     pub(crate) workers: Workers,
     pub(crate) subscribers: Rc<Subscribers>,
     pub(crate) logins: Rc<Logins>,
@@ -274,7 +270,7 @@ impl Actor for SessionActor {
     #[expect(clippy::disallowed_methods, reason = "BOUND: one per session")]
     fn stopped(&mut self, _ctx: &mut Self::Context) {
         let (worker, record, reason) = (&self.worker, &self.client.record, self.close_reason);
-        worker.shared.buffered.change(record.held_bytes.replace(0), 0);
+        record.report_memory(0, worker);
         if reason == CloseReason::Suspended {
             return;
         }
@@ -376,28 +372,21 @@ impl SessionActor {
         let held = output + requests;
         let reported = record.held_bytes.get();
         if held.abs_diff(reported) >= BufferGauge::STEP_BYTES {
-            let buffered = &self.worker.shared.buffered;
-            buffered.change(reported, held);
-            let is_growing = held > reported;
-            self.client.record.held_bytes.set(held);
-            if is_growing && buffered.is_over() {
-                return self.make_room(held);
+            record.report_memory(held, &self.worker);
+            if held > reported && self.worker.shared.buffered.is_over() {
+                return self.make_room();
             }
         }
         Ok(())
     }
 
-    /// This client has grown to `held` bytes beyond the memory limit, so it is closed, or a larger one.
+    /// This client has grown beyond the memory limit, so it is closed, or one with a higher rank.
     #[cold]
-    #[expect(clippy::disallowed_methods, reason = "BOUND: one message per worker at a time")]
-    fn make_room(&self, held: usize) -> Result<(), CloseReason> {
-        let shared = &self.worker.shared;
-        if shared.buffered.is_over_because_of(held, shared.clients()) {
+    fn make_room(&self) -> Result<(), CloseReason> {
+        if self.client.record.must_free_memory(&self.worker) {
             return Err(CloseReason::BufferLimit);
         }
-        if !self.links.needs_room.replace(true) {
-            self.links.supervisor.do_send(MakeRoom);
-        }
+        self.links.workers.make_room();
         Ok(())
     }
 }

@@ -190,9 +190,7 @@ impl Actor for SupervisorActor {
         let subscribers = Subscribers::new(&self.worker);
         let logins =
             Logins::new(&self.worker, Servers::new(&self.worker, &router, ConnMode::own(0)));
-        let needs_room = Cell::new(false);
-        self.links =
-            Some(Rc::new(Links { router, supervisor, needs_room, workers, subscribers, logins }));
+        self.links = Some(Rc::new(Links { router, supervisor, workers, subscribers, logins }));
         ctx.run_interval(TICK, |supervisor, _| supervisor.tick());
     }
 }
@@ -253,6 +251,10 @@ impl Handler<SessionEnded> for SupervisorActor {
 
     fn handle(&mut self, ended: SessionEnded, _ctx: &mut Self::Context) {
         self.clients.remove(&ended.id);
+        if self.has_made_room.get() {
+            // One client may not have been enough.
+            self.make_room();
+        }
         self.finish_drain();
     }
 }

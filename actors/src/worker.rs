@@ -14,6 +14,7 @@ pub(crate) mod key_uses;
 pub(crate) mod lease;
 mod lifecycle;
 pub(crate) mod load;
+pub(crate) mod memory_rank;
 mod pause;
 mod placement;
 mod places;

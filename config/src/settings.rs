@@ -120,7 +120,8 @@ settings! {
     /// clients are rejected.
     proxy_max_clients: Count = 1000;
     /// Maximum memory for the requests and replies of all clients. When it is exceeded, the proxy
-    /// closes the clients that use the most memory, but none that uses less than an equal share.
+    /// closes clients: first those that have left, then the largest ones, and last those that wait for
+    /// the reply to a pop. It closes none that uses less than an equal share.
     /// 0: the default.
     proxy_max_offheap_size: ByteCount = GB;
     /// Minimum number of open files that the system must allow. The proxy first raises its own

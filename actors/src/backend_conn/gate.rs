@@ -32,6 +32,7 @@ use self::keeper::Keeper;
 use self::pace::Pace;
 use self::pool::Pool;
 use crate::message::client_error::RequestFailure;
+use crate::worker::memory_rank::Holder;
 use crate::worker::{BufferGauge, Worker};
 
 const HELD_BYTES_MAX: usize = 64 << 20;
@@ -164,7 +165,7 @@ pub(crate) fn report_discarded(worker: &Worker, server: &BackendAddr, bytes: usi
 pub(crate) fn hold(worker: &Rc<Worker>, server: &BackendAddr, bytes: usize, finish: Finish) {
     if bytes >= BufferGauge::STEP_BYTES {
         let buffered = &worker.shared.buffered;
-        if buffered.is_over_because_of(bytes, worker.shared.clients()) {
+        if buffered.must_close(Holder::OfRemovedData, bytes, worker.shared.clients()) {
             report_discarded(worker, server, bytes, "proxy_max_offheap_size");
             return finish(Err(Unconfirmed::Other));
         }

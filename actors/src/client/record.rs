@@ -18,6 +18,7 @@ use crate::auth::login::Login;
 use crate::message::client_error::CloseReason;
 use crate::message::conn_mode::TrackingId;
 use crate::server_state::primary_losses::PrimaryLosses;
+use crate::worker::memory_rank::MemoryRank;
 
 /// A client that has sent nothing for this long is idle. A new session costs less than one request per second.
 const IDLE_MS: u64 = 10_000;
@@ -157,6 +158,8 @@ pub(crate) struct ClientRecord {
     pub(crate) unsent_bytes: Cell<usize>,
     /// The bytes of its requests and replies in the proxy, as last reported to the buffer gauge.
     pub(crate) held_bytes: Cell<usize>,
+    /// The rank that was reported with them.
+    pub(crate) memory_rank: Cell<Option<MemoryRank>>,
     /// When bytes were last written to the client, or began to wait.
     pub(crate) write_ms: Cell<u64>,
     /// When the last reply was written to a client that is being closed.
@@ -201,6 +204,7 @@ impl ClientRecord {
             runs_alone: Cell::default(),
             unsent_bytes: Cell::default(),
             held_bytes: Cell::default(),
+            memory_rank: Cell::default(),
             write_ms: Cell::new(now_ms),
             lingering_ms: Cell::default(),
             is_addressed: Cell::default(),

@@ -7,8 +7,7 @@ use super::{Client, Link, SupervisorActor};
 use crate::client::record::ClientRecord;
 use crate::message::client_error::CloseReason;
 
-/// A client below its share has grown beyond the memory limit. If all of these reached their share before a larger one is
-/// closed, the clients would hold twice the limit.
+/// A client has grown beyond the memory limit, and another one has to be closed first.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct MakeRoom;
@@ -19,7 +18,7 @@ impl SupervisorActor {
         self.suspend_idle();
         if self.has_made_room.take() {
             self.make_room();
-        } else if let Some(client) = self.largest_above_limit() {
+        } else if let Some(client) = self.next_to_free_memory() {
             self.close(client, CloseReason::BufferLimit);
         }
     }
@@ -58,7 +57,7 @@ impl SupervisorActor {
         }
     }
 
-    /// Closes the client with the most bytes if all clients together exceed the limit. Sessions check
+    /// Closes the client with the highest rank if all clients together exceed the limit. Sessions check
     /// the limit only while they grow, and the largest one may have stopped growing.
     ///
     /// A client that is being closed may wait for an element that a server has taken for it, so only a sweep closes it again,
@@ -66,21 +65,31 @@ impl SupervisorActor {
     pub(super) fn make_room(&self) {
         let is_open =
             |record: &ClientRecord| !record.is_closing.get() && record.lingering_ms.get().is_none();
-        if let Some(client) = self.largest_above_limit().filter(|it| is_open(&it.record)) {
+        if let Some(client) = self.next_to_free_memory().filter(|it| is_open(&it.record)) {
             self.has_made_room.set(true);
             self.close(client, CloseReason::BufferLimit);
         }
     }
 
-    /// The client with the most bytes, if the memory limit is exceeded and it has at least an equal share.
-    fn largest_above_limit(&self) -> Option<&Client> {
-        let shared = &self.worker.shared;
-        if !shared.buffered.is_over() {
+    /// The client to close for the memory limit, if it belongs to this worker.
+    fn next_to_free_memory(&self) -> Option<&Client> {
+        let gauge = &self.worker.shared.buffered;
+        if !gauge.is_over() {
             return None;
         }
-        let held = |client: &&Client| client.record.held_bytes.get();
-        let largest = self.clients.values().max_by_key(held);
-        largest.filter(|it| shared.buffered.is_over_because_of(held(it), shared.clients()))
+        let clients = self.worker.shared.clients();
+        let mut highest = None;
+        for client in self.clients.values() {
+            let held = client.record.held_bytes.get();
+            // The client may have left since its last report.
+            client.record.report_memory(held, &self.worker);
+            let order = (client.record.memory_rank.get(), held);
+            if gauge.is_share(held, clients) && highest.is_none_or(|(other, _)| order > other) {
+                highest = Some((order, client));
+            }
+        }
+        let (_, client) = highest?;
+        client.record.must_free_memory(&self.worker).then_some(client)
     }
 }
 
@@ -88,9 +97,7 @@ impl Handler<MakeRoom> for SupervisorActor {
     type Result = ();
 
     fn handle(&mut self, _: MakeRoom, _ctx: &mut Self::Context) {
-        if let Some(links) = &self.links {
-            links.needs_room.set(false);
-        }
+        self.workers.note_room_made(self.worker.index);
         self.make_room();
     }
 }

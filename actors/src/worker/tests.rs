@@ -18,11 +18,13 @@ fn a_client_counts_until_its_slot_is_dropped() {
 #[test]
 fn only_clients_with_at_least_their_share_are_closed_above_the_limit() {
     let gauge = BufferGauge::new(100);
+    let must_close =
+        |held, clients| gauge.must_close(memory_rank::Holder::Connected, held, clients);
     gauge.change(0, 100);
-    assert!(!gauge.is_over_because_of(100, 1), "the limit itself is allowed");
+    assert!(!must_close(100, 1), "the limit itself is allowed");
     gauge.change(0, 20);
-    assert!(gauge.is_over_because_of(50, 2) && !gauge.is_over_because_of(49, 2));
-    assert!(gauge.is_over_because_of(usize::MAX, 2));
+    assert!(must_close(50, 2) && !must_close(49, 2));
+    assert!(must_close(usize::MAX, 2));
 }
 
 #[test]

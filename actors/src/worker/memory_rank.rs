@@ -1,0 +1,71 @@
+//! The order in which clients are closed at the memory limit (INVARIANT N-3).
+//!
+//! Pure.
+
+/// The sizes of one [`Holder`]: two per doubling.
+const SIZES: u8 = 80;
+
+/// What closing a client would cost, from the highest cost to the lowest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Holder {
+    /// Its reply may be the only copy of something that a server has removed for it, such as a popped job.
+    OfRemovedData,
+    Connected,
+    /// It has closed its connection, or its sending side.
+    Left,
+}
+
+/// A holder and its rounded size. The client with the highest rank is closed first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct MemoryRank(u8);
+
+impl MemoryRank {
+    /// The number of all ranks.
+    pub(super) const COUNT: u8 = 3 * SIZES;
+
+    pub(crate) fn new(holder: Holder, bytes: usize) -> Self {
+        let doublings = bytes.max(2).ilog2();
+        let upper_half = u32::from(bytes >> (doublings - 1) == 3);
+        let size = u8::try_from(2 * doublings + upper_half).unwrap_or(u8::MAX).min(SIZES - 1);
+        Self(holder as u8 * SIZES + size)
+    }
+
+    pub(super) fn index(self) -> usize {
+        self.0.into()
+    }
+
+    /// All ranks whose clients are closed earlier.
+    pub(super) fn higher(self) -> impl Iterator<Item = Self> {
+        (self.0 + 1..Self::COUNT).map(Self)
+    }
+
+    /// The fewest bytes of a client with this rank.
+    pub(super) fn bytes_min(self) -> usize {
+        let size = self.0 % SIZES;
+        ((2 + usize::from(size % 2)) << (size / 2)) / 2
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_are_rounded_down_by_at_most_a_third() {
+        for bytes in [16_384, 24_575, 24_576, 400_000, 2_000_000, 1 << 33] {
+            let rounded = MemoryRank::new(Holder::Left, bytes).bytes_min();
+            assert!(rounded <= bytes && bytes < rounded * 3 / 2, "{bytes}: {rounded}");
+        }
+    }
+
+    #[test]
+    fn the_holder_counts_before_the_size() {
+        let ascending = [
+            MemoryRank::new(Holder::OfRemovedData, usize::MAX),
+            MemoryRank::new(Holder::Connected, 400_000),
+            MemoryRank::new(Holder::Connected, 2_000_000),
+            MemoryRank::new(Holder::Left, 20_000),
+        ];
+        assert!(ascending.is_sorted_by(|lower, higher| lower < higher));
+    }
+}
