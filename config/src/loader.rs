@@ -100,6 +100,8 @@ pub struct Loaded<C = Config> {
     pub config: C,
     /// The warnings.
     pub warnings: Vec<Problem>,
+    /// The names of the settings that a source has set. For `keyway serve`, those of its proxy.
+    pub given: BTreeSet<&'static str>,
 }
 
 impl<C: Table> Loader<C> {
@@ -304,7 +306,8 @@ impl<C: Table> Loader<C> {
             found.sort_by(|a, b| a.origin.cmp(&b.origin));
         }
         if self.problems.is_empty() {
-            Ok(Loaded { config: self.config, warnings: self.warnings })
+            let given = self.origins.0.into_keys().collect();
+            Ok(Loaded { config: self.config, warnings: self.warnings, given })
         } else {
             Err(ConfigError { problems: self.problems, warnings: self.warnings })
         }

@@ -121,7 +121,8 @@ settings! {
     proxy_max_clients: Count = 1000;
     /// Maximum memory for the requests and replies of all clients. When it is exceeded, the proxy
     /// closes clients: first those that have left, then the largest ones, and last those that wait for
-    /// the reply to a pop. It closes none that uses less than an equal share.
+    /// the reply to a pop. It closes none that uses less than an equal share. If it is not set, it
+    /// is at most half of the memory limit of the container or the service.
     /// 0: the default.
     proxy_max_offheap_size: ByteCount = GB;
     /// Minimum number of open files that the system must allow. The proxy first raises its own

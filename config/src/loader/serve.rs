@@ -152,7 +152,7 @@ impl ServeLoader {
     /// The errors of the first table that has some.
     pub fn finish(self) -> Result<Loaded<Served>, ConfigError> {
         let Self { plain, mut proxy, mut dashboard } = self;
-        let Loaded { config: plain, mut warnings } = plain.finish()?;
+        let Loaded { config: plain, mut warnings, .. } = plain.finish()?;
         proxy.state("product_auth", "server_password", plain.server_password.expose());
         proxy.state("session_auth", "client_password", plain.client_password.expose());
         proxy.state("admin_auth", "admin_password", plain.admin_password.expose());
@@ -186,7 +186,7 @@ impl ServeLoader {
         if !password.is_empty() && users.iter().all(|user| user.name != ADMIN_USER) {
             users.push(User { name: ADMIN_USER.to_owned(), role: UserRole::Operator, password });
         }
-        Ok(Loaded { config, warnings })
+        Ok(Loaded { config, warnings, given: proxy.given })
     }
 }
 

@@ -34,7 +34,7 @@ pub(crate) fn run(file: &Path, topology: Option<&str>, is_dashboard: bool) -> Re
     } else if services::is_services_file(file) {
         (services::read(&name, &text).inspect_err(settings::report_warnings)?.1, false)
     } else if topology.is_none() && config::ServeLoader::is_for(&text) {
-        let config::Loaded { config, warnings } = settings::load_served(&name, &text)?;
+        let config::Loaded { config, warnings, .. } = settings::load_served(&name, &text)?;
         risks = risks_of_served(&config)?;
         (
             warnings,

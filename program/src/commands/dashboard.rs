@@ -21,7 +21,7 @@ pub(crate) fn run(args: &DashboardArgs) -> Result<(), Failure> {
     if args.default_config {
         return Ok(output::print(config::default_file::<DashboardConfig>().as_bytes())?);
     }
-    let Loaded { config, warnings } = load(args)?;
+    let Loaded { config, warnings, .. } = load(args)?;
     let security = Security::of_dashboard(&config).map_err(Failure::Settings)?;
     let Log { logger: log, level, file, _guard } =
         logging::start(config.log_file.as_deref(), config.log_level, config.log_format)?;

@@ -29,7 +29,7 @@ pub(crate) fn run(args: &ProxyArgs) -> Result<(), Failure> {
         let pidfile = args.settings.pidfile.as_deref().map(Path::new);
         return ended(&services::run(loaded, pidfile, args.replace)?);
     }
-    let Loaded { mut config, warnings } = settings::load(args)?;
+    let Loaded { mut config, warnings, given } = settings::load(args)?;
     let mut slots = slots::load(args, &config)?;
     slots.share_tls(&mut config);
     let dashboard = Source::of(args, &config);
@@ -51,6 +51,7 @@ pub(crate) fn run(args: &ProxyArgs) -> Result<(), Failure> {
     let security = security.start(config.audit_log_file.as_deref(), &log)?;
     let workers = proxy::worker_count(&config);
     limits::fit_open_files(&mut config, workers, &log)?;
+    limits::fit_memory(&mut config, &given, &log);
     status_of(proxy::run(config, (slots, security), dashboard, args.replace, log, level, file))
 }
 

@@ -23,7 +23,7 @@ pub(crate) fn run(args: &ServeArgs) -> Result<(), Failure> {
         Some(parent) => parent.brief.settings.clone(),
         None => args.config.as_deref().map(settings::read).transpose()?.unwrap_or_default(),
     };
-    let Loaded { config: mut served, warnings } = load(args, &text)?;
+    let Loaded { config: mut served, warnings, given } = load(args, &text)?;
     let config = &served.proxy;
     let Log { logger: log, level, file, _guard } =
         logging::start(config.log_file.as_deref(), config.log_level, config.log_format)?;
@@ -42,6 +42,7 @@ pub(crate) fn run(args: &ServeArgs) -> Result<(), Failure> {
     let security = Security::of_proxy(config)?.start(config.audit_log_file.as_deref(), &log)?;
     let workers = proxy::worker_count(config);
     limits::fit_open_files(&mut served.proxy, workers, &log)?;
+    limits::fit_memory(&mut served.proxy, &given, &log);
     super::proxy::status_of(serve::run(served, text, security, args.replace, &log, level, file))
 }
 

@@ -1,15 +1,18 @@
-//! The limit of open files. Each client and each backend connection needs one.
+//! The limits of the system: memory and open files. Each client and each backend connection needs an open file.
 //!
 //! The soft limit is only a default, so the process raises it to the hard limit. If this is too low for
 //! `proxy_max_clients`, the maximum number of clients is reduced, as in Redis: clients must not use the files
 //! that the proxy needs for its backends.
 
+use std::collections::BTreeSet;
 use std::os::fd::RawFd;
 
 use anyhow::{Context as _, bail};
 use config::Config;
 use rlimit::Resource;
 use slog::{Logger, info, warn};
+
+use super::cgroup;
 
 /// Files of the process: log, state, listeners, and connections to the admin API.
 const FILES_OF_PROCESS: u64 = 128;
@@ -25,6 +28,17 @@ pub(crate) const CLIENTS_UNLIMITED: usize = usize::MAX;
 
 /// File descriptors that are not available for clients.
 const DESCRIPTORS_RESERVED: u64 = 64;
+
+/// Limits the memory of clients to half of that of the control group, unless the setting is among the `given` ones. Otherwise the system
+/// would end the process, with all its clients, before the proxy closes one.
+pub(crate) fn fit_memory(config: &mut Config, given: &BTreeSet<&str>, log: &Logger) {
+    let Some(limit) = cgroup::memory_limit() else { return };
+    if !given.contains("proxy_max_offheap_size") && limit / 2 < config.proxy_max_offheap_size {
+        config.proxy_max_offheap_size = limit / 2;
+        info!(log, "`proxy_max_offheap_size` is half of the memory limit of the control group";
+            "bytes" => config.proxy_max_offheap_size);
+    }
+}
 
 /// Raises the limit of open files, and reduces `proxy_max_clients` if necessary.
 ///
