@@ -1,7 +1,7 @@
 //! The log: structured lines as text or JSON, to standard error or a file.
 //!
 //! A separate thread formats and writes the lines, so no worker waits for a terminal or a disk. Dropping the
-//! [`AsyncGuard`] waits for the last line. The log level can be changed at any time.
+//! [`LogGuard`] waits for the last line, up to [`LAST_LINES_TIMEOUT`]. The log level can be changed at any time.
 //!
 //! Bounds: at most [`LINES_WAITING_MAX`] lines wait for the thread. Further lines are dropped and counted; the
 //! next line contains their number. Lines that cannot be written, for example to a full disk, are lost.
@@ -12,8 +12,10 @@ mod line;
 
 use std::io::{self, LineWriter};
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, mpsc};
+use std::thread;
+use std::time::Duration;
 
 use config::{LogFormat, LogLevel};
 use slog::{Drain, Level, Logger, OwnedKVList, Record, o};
@@ -32,6 +34,9 @@ const LINES_WAITING_MAX: usize = 4096;
 /// The size of the buffer for JSON. Longer lines need several writes.
 const LINE_BYTES: usize = 16 * 1024;
 
+/// How long the last lines may delay the end of the process. Nobody may read standard error any more.
+const LAST_LINES_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// A running log.
 pub(crate) struct Log {
     /// The logger.
@@ -41,7 +46,20 @@ pub(crate) struct Log {
     /// The log file; `None` for standard error.
     pub(crate) file: Option<LogFile>,
     /// Waits for the last lines when dropped.
-    pub(crate) _guard: AsyncGuard,
+    pub(crate) _guard: LogGuard,
+}
+
+/// Waits for the last lines when dropped.
+pub(crate) struct LogGuard(Option<AsyncGuard>);
+
+impl Drop for LogGuard {
+    fn drop(&mut self) {
+        let guard = self.0.take();
+        let (is_done, done) = mpsc::sync_channel::<()>(0);
+        // Dropping an `AsyncGuard` waits without a limit. If no thread can be started, this thread does that.
+        let _ = thread::Builder::new().spawn(move || drop((guard, is_done)));
+        let _ = done.recv_timeout(LAST_LINES_TIMEOUT);
+    }
 }
 
 /// Starts the log.
@@ -60,7 +78,7 @@ pub(crate) fn start(
         }
         (Some(file), LogFormat::Term) => start_with(term(LineDecorator::new(file, false)), &level),
     };
-    Ok(Log { logger, level, file, _guard: guard })
+    Ok(Log { logger, level, file, _guard: LogGuard(Some(guard)) })
 }
 
 /// The minimum log level. Clones share the value.
@@ -142,6 +160,16 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_guard_ends_although_nobody_reads_the_log() {
+        let (unread, pipe) = io::pipe().unwrap();
+        let (logger, guard) = start_with(json(pipe), &LevelHandle::new(LogLevel::Info));
+        // More than a pipe holds.
+        slog::info!(logger, "{}", "x".repeat(1 << 20));
+        drop(LogGuard(Some(guard)));
+        drop(unread);
+    }
 
     #[test]
     fn the_level_can_be_changed_at_any_time() {
