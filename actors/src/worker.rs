@@ -343,6 +343,7 @@ impl Worker {
                 sampler: RefCell::default(),
                 hot_set: RefCell::default(),
                 readiness: RefCell::default(),
+                foreign_clients: RefCell::default(),
             },
             servers: WorkerServers {
                 is_cluster: !shared.settings.config.cluster.is_empty(),

@@ -21,6 +21,7 @@ use crate::server_state::slot_owners::SlotOwners;
 use crate::server_state::unit_support::UnitSupport;
 use crate::servers::processes::Processes;
 use crate::servers::script_observer::ScriptObservers;
+use crate::stats::log_limit::LinesPerSecond;
 use crate::stats::readiness::Readiness;
 use crate::stats::slow_log::{BackendNames, SlowLog};
 
@@ -53,6 +54,8 @@ pub(crate) struct WorkerStats {
     pub(crate) hot_set: RefCell<HotSet>,
     /// Commands that would fail with several servers.
     pub(crate) readiness: RefCell<Readiness>,
+    /// Limits the lines about clients with another protocol.
+    pub(crate) foreign_clients: RefCell<LinesPerSecond>,
 }
 
 /// What is known about the servers outside of the router.

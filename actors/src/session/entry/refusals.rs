@@ -12,6 +12,9 @@ use crate::session::pushes::refusal_for_subscriber;
 use crate::session::{SessionActor, authentication};
 use crate::stats::reject_reason::RejectReason;
 
+/// The most lines of a worker about clients with another protocol.
+const LOGGED_PER_SECOND: u32 = 10;
+
 /// Closes the connection without a reply, as Redis does: a web page can make the browser of its visitor send
 /// HTTP requests to the proxy, and nothing in them may be executed.
 pub(super) struct HttpRefusal;
@@ -29,9 +32,7 @@ impl Stage for HttpRefusal {
             return Outcome::Continue;
         }
         session.worker.counters.count_rejected(RejectReason::Http, None);
-        info!(session.worker.log, "client closed: it sent an HTTP request";
-            "session" => session.client.record.id, "peer" => %session.client.record.peer);
-        session.drain(CloseReason::Http);
+        close_foreign_client(session, "it sent an HTTP request");
         Outcome::Answered
     }
 }
@@ -47,10 +48,18 @@ pub(super) fn refuse_foreign_protocol(session: &mut SessionActor, first: &[u8]) 
         _ => return false,
     };
     session.worker.counters.count_rejected(RejectReason::Protocol, None);
-    info!(session.worker.log, "client closed: {reason}"; "session" => session.client.record.id,
-        "peer" => %session.client.record.peer);
-    session.drain(CloseReason::Http);
+    close_foreign_client(session, reason);
     true
+}
+
+/// Such a client usually connects again at once, so only some are logged.
+fn close_foreign_client(session: &mut SessionActor, reason: &str) {
+    let admitted = session.worker.stats.foreign_clients.borrow_mut().admit(LOGGED_PER_SECOND);
+    if let Some(omitted) = admitted {
+        info!(session.worker.log, "client closed: {reason}"; "session" => session.client.record.id,
+            "peer" => %session.client.record.peer, "omitted_before" => omitted);
+    }
+    session.drain(CloseReason::Http);
 }
 
 /// Refuses the requests of a client that has not authenticated.
