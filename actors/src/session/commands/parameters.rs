@@ -5,9 +5,12 @@
 //!
 //! Bounds: one request per primary and parameter; [`VALUE_BYTES_MAX`].
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use command::{Dialect, RefusalReason, Rejection, ServerParameter, glob_matches};
 use resp::value::Value;
+use tokio::time::{Instant, timeout_at};
 
 use super::{Call, OnDisconnect};
 use crate::message::client_error::RequestFailure;
@@ -17,6 +20,9 @@ use crate::worker::Shared;
 
 /// A longer value of CONFIG SET is refused without a comparison.
 const VALUE_BYTES_MAX: usize = 1024;
+
+/// How long a pattern waits for the servers, as INFO does. Monitoring tools send both, also while a server hangs.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// A parameter that a request has selected.
 struct Selected {
@@ -44,8 +50,16 @@ pub(super) fn get(call: &mut Call<'_>) {
     let format = call.format;
     call.defer(OnDisconnect::Finish, async move {
         let mut encoded = Vec::new();
+        let optional_end = Instant::now() + OPTIONAL_TIMEOUT;
         for (parameter, Selected { name, is_optional }) in wanted.into_iter().flatten() {
-            match values_of(parameter, &servers, format.dialect).await {
+            let asked = values_of(parameter, &servers, format.dialect);
+            let answer = if is_optional {
+                let Ok(answer) = timeout_at(optional_end, asked).await else { continue };
+                answer
+            } else {
+                asked.await
+            };
+            match answer {
                 Ok(values) => found.extend(parameter.merged(&values).map(|value| (name, value))),
                 Err(_) if is_optional => {}
                 Err(error) => return error,
