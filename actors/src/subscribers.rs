@@ -45,7 +45,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::message::reply::{Reply, ReplyTo};
 use crate::stats::slow_log::BackendId;
 use crate::worker::Worker;
-use server_conn::{Change, Confirmation, ServerConn};
+use server_conn::{Change, Confirmation, Link, ServerConn};
 use succession::Succession;
 use topic::Topic;
 
@@ -264,13 +264,21 @@ impl Subscribers {
         let deadline = Instant::now() + CONFIRM_TIMEOUT;
         let mut has_confirmed_all = true;
         let mut late = Vec::new();
-        for mut confirmation in confirmations {
+        for (link, mut confirmation) in confirmations {
+            // Only the first clients wait for a server that hangs.
+            if link.is_late.get() {
+                late.push(confirmation);
+                continue;
+            }
             match timeout_at(deadline, &mut confirmation).await {
                 Ok(Ok(Some(error))) => return Err(error),
                 Ok(Ok(None)) => {}
                 // The server is not reachable.
                 Ok(Err(_)) => has_confirmed_all = false,
-                Err(_) => late.push(confirmation),
+                Err(_) => {
+                    link.is_late.set(true);
+                    late.push(confirmation);
+                }
             }
         }
         if !late.is_empty() {
@@ -336,7 +344,7 @@ impl Subscribers {
         client: u64,
         reply_to: &ReplyTo,
         topics: &[Topic],
-    ) -> Vec<Confirmation> {
+    ) -> Vec<(Rc<Link>, Confirmation)> {
         let is_first = !std::mem::replace(&mut self.state.borrow_mut().is_following, true);
         let has_all_nodes = self.needs_all_nodes(topics.iter());
         if is_first || has_all_nodes {
@@ -358,7 +366,7 @@ impl Subscribers {
             for conn in state.conns.iter().filter(|conn| self.needs(topic, conn.id)) {
                 let (confirmed, confirmation) = oneshot::channel();
                 conn.link.add(Change::Subscribe(topic.clone(), confirmed));
-                confirmations.push(confirmation);
+                confirmations.push((Rc::clone(&conn.link), confirmation));
             }
         }
         confirmations

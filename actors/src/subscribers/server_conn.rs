@@ -71,6 +71,8 @@ pub(super) struct Link {
     added: Notify,
     /// The last attempt to connect has failed, or the connection was lost.
     pub(super) is_down: Cell<bool>,
+    /// A client has waited in vain for a confirmation, and the server has sent nothing since.
+    pub(super) is_late: Cell<bool>,
     /// The server has slots in the slot table.
     pub(super) has_slots: Cell<bool>,
     /// Its address leads to another server now, to which there is another connection.
@@ -139,6 +141,7 @@ async fn run(subscribers: Rc<Subscribers>, addr: BackendAddr, link: Rc<Link>) {
             Ok((client, run_id)) => {
                 backoff.reset();
                 link.is_down.set(false);
+                link.is_late.set(false);
                 if let Some(gap) = gap.take()
                     && link.has_slots.get()
                 {
@@ -249,6 +252,7 @@ impl Conn<'_> {
             tokio::select! {
                 received = self.client.read_encoded() => match received {
                     Ok(received) => {
+                        link.is_late.set(false);
                         if !self.receive(&received, false)
                             && let Err(error) = self.receive_after_question(received).await
                         {
