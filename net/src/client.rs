@@ -81,6 +81,12 @@ impl ClientError {
         matches!(self, Self::Io(error) if error.kind() == std::io::ErrorKind::ConnectionRefused)
     }
 
+    /// Whether the server has refused the connection because of its `maxclients`.
+    #[must_use]
+    pub fn is_server_full(&self) -> bool {
+        matches!(self, Self::Refused { reply, .. } if reply.starts_with("ERR max number of clients"))
+    }
+
     /// Whether the server refuses the credentials, or requires a password and received none.
     #[must_use]
     pub fn is_password_refused(&self) -> bool {

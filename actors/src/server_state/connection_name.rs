@@ -36,6 +36,11 @@ impl ConnectionName {
         self.unnamed().keys().map(ToString::to_string).collect()
     }
 
+    /// Whether a connection to this server has not got it.
+    pub(crate) fn is_refused_by(&self, addr: &BackendAddr) -> bool {
+        self.unnamed().contains_key(addr)
+    }
+
     fn unnamed(&self) -> MutexGuard<'_, BTreeMap<BackendAddr, bool>> {
         self.unnamed.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -60,6 +65,7 @@ impl ConnectionName {
         }
         let is_lasting = match answer {
             Ok(_) => return Ok(client),
+            Err(error) if error.is_server_full() => return Err(error),
             // A server accepts HELLO while a script blocks it.
             Err(ClientError::Refused { reply, .. }) if reply.starts_with("BUSY ") => {
                 if client.execute(&[b"HELLO", b"2", b"SETNAME", name]).await.is_ok() {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use command::Protocol;
 use net::client::within;
-use net::{ClientError, Credentials};
+use net::{ClientError, Credentials, RedisClient};
 use resp::value::Value;
 use routing::BackendAddr;
 use tokio::sync::oneshot;
@@ -416,6 +416,16 @@ fn is_of_replica(reply: &[u8]) -> bool {
         || memchr::memmem::find(reply, b"\n-READONLY ").is_some()
 }
 
+/// Fails if the server has no room for a connection. Otherwise its refusal would seem to be the reply to a request of the client.
+async fn check_accepted(client: &mut RedisClient) -> Result<(), ClientError> {
+    match client.execute(&[b"PING"]).await {
+        Err(error) if error.is_server_full() || !matches!(error, ClientError::Refused { .. }) => {
+            Err(error)
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Opens a connection to a server within a time limit.
 pub(super) async fn open_conn(
     worker: &Worker,
@@ -428,6 +438,9 @@ pub(super) async fn open_conn(
     let opened = Instant::now();
     let opening = async {
         let mut opened = connect::open(&target, &worker.shared).await?;
+        if worker.shared.connection_name.is_refused_by(addr) {
+            check_accepted(&mut opened.0).await?;
+        }
         worker.shared.expected_primaries.check(addr, &mut opened.0).await?;
         Ok(opened)
     };
@@ -440,6 +453,10 @@ pub(super) async fn open_conn(
             if let Some(failures) = worker.servers.idle_conns.record_failure(addr) {
                 slog::warn!(worker.log, "cannot open a connection for one client";
                     "backend" => %addr, "error" => %error, "failures" => failures);
+            }
+            if error.is_server_full() {
+                let now_ms = worker.clock.now_ms();
+                worker.shared.refusals.note(addr.to_string(), error.to_string(), now_ms);
             }
             Err(if connect::is_script_running(&error) {
                 RequestFailure::ScriptRunning
