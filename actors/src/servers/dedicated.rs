@@ -90,7 +90,7 @@ impl DedicatedConn {
             // The handshake with a server that hangs must not delay its failover.
             None => tokio::select! {
                 biased;
-                conn = open_conn(&worker, &key.0, key.1, limit) => conn?,
+                conn = open_conn(&worker, &key.0, key.1, limit) => check_descriptor(&worker, &key.0, conn?)?,
                 _ = reservation.recalled(Recall::Drop) => return Err(RequestFailure::BackendDown),
             },
         };
@@ -414,6 +414,25 @@ fn is_of_replica(reply: &[u8]) -> bool {
         || reply.starts_with(DedicatedConn::DEMOTED)
         || reply.strip_prefix(DISCARDED).is_some_and(|error| error.starts_with(b"READONLY "))
         || memchr::memmem::find(reply, b"\n-READONLY ").is_some()
+}
+
+/// Closes a new connection if its file is among the last ones. Those are reserved for the shared connections and the admin API (INVARIANT N-2).
+fn check_descriptor(
+    worker: &Worker,
+    addr: &BackendAddr,
+    conn: OpenConn,
+) -> Result<OpenConn, RequestFailure> {
+    let is_reserved = |descriptor| worker.shared.places.is_reserved(descriptor);
+    if !conn.client.descriptor().is_some_and(is_reserved) {
+        return Ok(conn);
+    }
+    let cause = "the proxy has no open file left for a blocking command or a transaction: raise its limit of open files";
+    if let Some(failures) = worker.servers.idle_conns.record_failure(addr) {
+        slog::warn!(worker.log, "cannot open a connection for one client";
+            "backend" => %addr, "error" => cause, "failures" => failures);
+    }
+    worker.shared.refusals.note(addr.to_string(), cause.to_owned(), worker.clock.now_ms());
+    Err(RequestFailure::BackendBusy)
 }
 
 /// Fails if the server has no room for a connection. Otherwise its refusal would seem to be the reply to a request of the client.
