@@ -112,6 +112,29 @@ fn grow_and_fail(method: &str, scheme: &str) {
 }
 
 #[test]
+fn a_primary_at_its_maxclients_is_not_replaced() {
+    let scene =
+        Scene::start(&[("BACKEND_TLS", "true"), ("FAILOVER", "on"), ("FAILOVER_AFTER", "2s")]);
+    let options = RedisServer::options().tls(&scene.own);
+    let primary = options.clone().start();
+    let replica = options.replica_of(&primary).start();
+    let _proxy = scene.proxy("backend_tls = true");
+    scene.admin(&format!("group add {}", primary.addr())).expect("it is added");
+    let mut operator = primary.client();
+    assert_eq!(operator.text(&["SET", "key", "1"]), "+OK\r\n");
+    replica.wait_for_writes_of(&primary);
+
+    assert_eq!(operator.text(&["CONFIG", "SET", "maxclients", "1"]), "+OK\r\n");
+    operator.command(&["CLIENT", "KILL", "TYPE", "normal"]);
+    scene.wait_product("the cause is shown, and no replica takes over", |product| {
+        let text = product.to_string();
+        text.contains("may have reached its maxclients")
+            && text.contains("still sends data to its replica")
+    });
+    assert_eq!(replica.info("replication", "role").as_deref(), Some("slave"));
+}
+
+#[test]
 fn https_requires_valid_certificates() {
     let scene = Scene::start(&[]);
     let proxy = scene.proxy("");

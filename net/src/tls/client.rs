@@ -155,7 +155,7 @@ impl TlsClient {
         let name = self.name.clone().map_or_else(|| server_name(host), Ok)?;
         let tls = ClientConnection::new(self.config(), name).map_err(io::Error::other)?;
         let mut stream = TlsStream::new(io, tls.into());
-        stream.handshake().await?;
+        stream.handshake().await.map_err(explain_early_close)?;
         Ok(stream)
     }
 }
@@ -224,4 +224,13 @@ impl ResolvesClientCert for TlsClient {
     fn has_certs(&self) -> bool {
         self.identity.is_some()
     }
+}
+
+/// Adds the usual reason if a server has closed a connection without any answer to its handshake.
+fn explain_early_close(error: io::Error) -> io::Error {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, NotConnected};
+    if matches!(error.kind(), NotConnected | BrokenPipe | ConnectionReset) {
+        return io::Error::new(error.kind(), format!("{}: {error}", super::MAY_BE_FULL));
+    }
+    error
 }

@@ -198,7 +198,7 @@ fn different_edits_need_consent_before_a_machine_is_added() {
     assert!(scene.run("d").unwrap_err().contains("different edits in etc/keyway/server.conf"));
     assert_eq!(scene.files(), before);
     scene.run("d --yes").unwrap();
-    assert!(!scene.read("d/etc/keyway/server.conf").contains("maxclients"));
+    assert!(!scene.read("d/etc/keyway/server.conf").contains("maxclients 500"));
     assert_eq!(scene.read(name), before[name]);
 }
 

@@ -91,6 +91,11 @@ impl LastAnswer {
         matches!(self.observed.answer, Err(Unanswered::Late))
     }
 
+    /// Whether the server has closed a new connection before its TLS handshake.
+    pub(crate) fn may_be_full(&self) -> bool {
+        matches!(&self.observed.answer, Err(Unanswered::Error(text)) if text.starts_with(net::tls::MAY_BE_FULL))
+    }
+
     /// For how long a server without an answer has been silent at a time.
     pub(crate) fn silent_for(&self, at: Instant) -> Duration {
         at.saturating_duration_since(self.silent_since)

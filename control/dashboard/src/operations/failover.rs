@@ -31,6 +31,7 @@ use self::ends::Ends;
 use crate::clients::detector::Detector;
 use crate::clients::observer::Observer;
 use crate::clients::observers::Observers;
+use crate::clients::servers::LastAnswer;
 use crate::control::{Control, histories};
 use crate::events::now;
 use crate::operations::promotions::{self, Promoted};
@@ -281,6 +282,7 @@ impl Failover {
         let end = self.end_of_primary(group);
         let is_refusing = end.is_some();
         let mut mandate = Mandate { repairs_roles, dead_for, is_refusing, ..Mandate::default() };
+        mandate.may_be_full = control.servers.last().get(addr).is_some_and(LastAnswer::may_be_full);
         if has_obstacles || dead_for.is_some() || is_refusing {
             let observers = self.detector.silence(addr).as_ref().map(Silence::observers);
             let observers = end.map(|end| end.observers).or(observers);

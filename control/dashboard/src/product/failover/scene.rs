@@ -28,6 +28,8 @@ pub(crate) struct Mandate {
     pub(crate) dead_for: Option<Duration>,
     /// The primary refuses the connections of most observers, and the replicas have been asked since.
     pub(crate) is_refusing: bool,
+    /// The primary accepts new connections and closes them at once, as a server with TLS does at its `maxclients`.
+    pub(crate) may_be_full: bool,
     /// Why no replica replaces a dead primary.
     pub(crate) obstacle_if_dead: Option<Obstacle>,
     /// Why none replaces a primary that has returned without its data.

@@ -23,6 +23,9 @@ use crate::product::server_state::ServerState;
 /// Redis reports times in whole seconds, and both ends of an interval are rounded.
 const ROUNDING: Duration = Duration::from_millis(1500);
 
+/// A primary without writes sends a PING to its replicas every ten seconds, by default.
+const REPLICA_PING_PERIOD: Duration = Duration::from_secs(10);
+
 /// The replica that takes over.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
@@ -87,7 +90,13 @@ impl Comparing<'_> {
         let idle_for = state.link.as_ref().and_then(|link| link.idle_for);
         let is_chained = self.others.iter().any(|one| state.follows(&one.addr));
         let is_replica = state.follows(self.addr) || (self.extent(addr).is_some() && !is_chained);
-        is_replica && idle_for.is_some_and(|time| time + ROUNDING < silent_for)
+        let is_recent = |idle_for: Duration| {
+            // A full primary is silent to all new connections, however healthy it is. So it gets the time for its next PING.
+            let awaits_ping =
+                self.scene.mandate.may_be_full && idle_for <= REPLICA_PING_PERIOD + ROUNDING;
+            awaits_ping || idle_for + ROUNDING < silent_for
+        };
+        is_replica && idle_for.is_some_and(is_recent)
     }
 
     /// Whether a promotion that was given up has detached a server, and the primary has continued without it.

@@ -44,3 +44,16 @@ fn it_stays_while_any_replica_is_connected_to_it() {
 fn an_obstacle_leaves_everything_to_the_timer() {
     assert_eq!(refusing(500, "").kill().advise().steps(), []);
 }
+
+#[test]
+fn a_primary_that_may_be_full_stays_until_its_replicas_miss_a_ping() {
+    for (may_be_full, idle_seconds, expected) in
+        [(true, 9, false), (true, 12, true), (false, 9, true)]
+    {
+        let mut world = World::new();
+        world.die().mandate.may_be_full = may_be_full;
+        let link = format!("{UP} master_last_io_seconds_ago:{idle_seconds}");
+        world.set(R, replica("r1", "a", 500, &link));
+        assert_eq!(is_replaced(&mut world), expected, "{may_be_full} {idle_seconds}");
+    }
+}
