@@ -360,7 +360,8 @@ settings! {
     /// and the slots do not change. Should be longer than `backend_recv_timeout`.
     fill_timeout: Period = Duration::from_secs(40);
     /// Maximum number of requests per worker that wait while their slots are updated or locked.
-    /// More requests get a TRYAGAIN error immediately.
+    /// More requests get a TRYAGAIN error immediately. While requests wait for a failover, too,
+    /// updated slots have a quarter more.
     slot_parked_max: Count = 65_536;
     /// Maximum total size of these requests per worker. More requests get a TRYAGAIN error
     /// immediately.

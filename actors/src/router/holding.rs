@@ -20,6 +20,7 @@ use routing::slot_lock::LOCKED_WAIT_MAX;
 use super::batch::BatchContext;
 use super::parking::{Parked, Waiting};
 use super::redirect::REDIRECTED_MS_MAX;
+use super::routes::SlotRoute;
 use super::{ReplyTo, RouteRequest, RouterActor};
 use crate::backend_conn::effects::has_effect;
 use crate::message::client_error::RequestFailure;
@@ -32,6 +33,10 @@ impl RouterActor {
     }
 
     pub(super) fn park(&mut self, batch: &mut BatchContext, frame: bytes::Bytes, waiting: Waiting) {
+        let waits_for_slot = match &waiting {
+            Waiting::Request(request) => matches!(self.route_of(request), SlotRoute::Held),
+            Waiting::Retry(_) | Waiting::Returned(_) => false,
+        };
         let parked = Parked {
             session: batch.reply_to.clone(),
             mode: batch.mode,
@@ -39,7 +44,12 @@ impl RouterActor {
             waiting,
             since_ms: batch.waiting_since_ms.unwrap_or_else(|| self.worker.clock.now_ms()),
         };
-        if let Err(refused) = self.parking.park(batch.reply_to.id(), parked) {
+        let result = if waits_for_slot && self.outages.is_holding() {
+            self.parking.park_in_reserve(batch.reply_to.id(), parked)
+        } else {
+            self.parking.park(batch.reply_to.id(), parked)
+        };
+        if let Err(refused) = result {
             if refused.waiting.is_redirected() {
                 self.redirected.fail(batch.reply_to.id());
             }

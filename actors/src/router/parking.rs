@@ -10,7 +10,8 @@
 //! overtake it. The same holds for a request that a connection has returned.
 //!
 //! Pure. Bounds: `requests_max` requests and `bytes_max` bytes. Further requests are refused, and
-//! their clients get `-TRYAGAIN`. [`Parking::take_before`] removes requests that have waited too long.
+//! their clients get `-TRYAGAIN`. [`Parking::take_before`] removes requests that have waited too long. A quarter more is
+//! reserved for [`Parking::park_in_reserve`].
 //!
 //! Invariants: P-1 requests of one session are removed in the order of entry. P-2 counts equal the
 //! sums over the entries.
@@ -106,13 +107,33 @@ impl<S> Parking<S> {
 
     /// Whether so many further requests and bytes fit.
     pub(super) fn has_room(&self, requests: usize, bytes: usize) -> bool {
-        self.entries.len() + requests <= self.limits.requests_max
-            && self.bytes + bytes <= self.limits.bytes_max
+        self.fits(self.limits, requests, bytes)
+    }
+
+    fn fits(&self, limits: ParkingLimits, requests: usize, bytes: usize) -> bool {
+        self.entries.len() + requests <= limits.requests_max
+            && self.bytes + bytes <= limits.bytes_max
     }
 
     /// Adds a request, or returns it if there is no room.
     pub(super) fn park(&mut self, session: usize, parked: Parked<S>) -> Result<(), Parked<S>> {
-        let parked = self.admit(session, parked)?;
+        let parked = self.admit(self.limits, session, parked)?;
+        self.entries.push_back(parked);
+        Ok(())
+    }
+
+    /// The same beyond the limits, which the requests for one lost primary may have reached (INVARIANT N-2).
+    pub(super) fn park_in_reserve(
+        &mut self,
+        session: usize,
+        parked: Parked<S>,
+    ) -> Result<(), Parked<S>> {
+        let ParkingLimits { requests_max, bytes_max } = self.limits;
+        let limits = ParkingLimits {
+            requests_max: requests_max.saturating_add(requests_max / 4),
+            bytes_max: bytes_max.saturating_add(bytes_max / 4),
+        };
+        let parked = self.admit(limits, session, parked)?;
         self.entries.push_back(parked);
         Ok(())
     }
@@ -123,7 +144,7 @@ impl<S> Parking<S> {
         session: usize,
         parked: Parked<S>,
     ) -> Result<(), Parked<S>> {
-        let mut parked = self.admit(session, parked)?;
+        let mut parked = self.admit(self.limits, session, parked)?;
         if let Some(first) = self.entries.front() {
             parked.since_ms = parked.since_ms.min(first.since_ms);
         }
@@ -132,8 +153,13 @@ impl<S> Parking<S> {
     }
 
     /// Counts a request that is about to be added, if there is room.
-    fn admit(&mut self, session: usize, parked: Parked<S>) -> Result<Parked<S>, Parked<S>> {
-        if !self.has_room(1, parked.frame.len()) {
+    fn admit(
+        &mut self,
+        limits: ParkingLimits,
+        session: usize,
+        parked: Parked<S>,
+    ) -> Result<Parked<S>, Parked<S>> {
+        if !self.fits(limits, 1, parked.frame.len()) {
             return Err(parked);
         }
         self.bytes += parked.frame.len();

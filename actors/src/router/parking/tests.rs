@@ -94,3 +94,12 @@ proptest! {
         prop_assert_eq!(orders, expected);
     }
 }
+
+#[test]
+fn a_quarter_more_is_reserved() {
+    let mut parking = Parking::new(ParkingLimits { requests_max: 4, bytes_max: 100 });
+    (0..4).for_each(|order| parking.park(1, parked(1, order, false, 1)).unwrap());
+    assert!(parking.park(1, parked(1, 4, false, 1)).is_err());
+    assert!(parking.park_in_reserve(2, parked(2, 0, false, 1)).is_ok());
+    assert!(parking.park_in_reserve(2, parked(2, 1, false, 1)).is_err());
+}
