@@ -36,6 +36,14 @@ fn write_groups(machine: &Machine, groups: &[&[&RedisServer]]) {
 }
 
 #[test]
+fn a_low_limit_for_the_memory_of_clients_is_a_warning() {
+    let server = RedisServer::options().option("maxmemory-clients", "10mb").start();
+    let machine = Machine::new("");
+    let _running = machine.serve(&server.addr().to_string());
+    assert!(wait_flaw(&machine, "low_client_memory").contains("a reply above 10.0 MB"));
+}
+
+#[test]
 fn a_server_without_room_for_the_keys_is_not_promoted() {
     let primary = RedisServer::start();
     let mut small = RedisServer::options()

@@ -2,12 +2,14 @@
 //!
 //! Invariants: O-4 only [`flaws`] answers that. A flaw never blocks an automatic failover: it ranks equally current candidates.
 
+mod clients;
 mod restarts;
 
 use admin_api::problems::ProblemKind;
 use net::tls::Validity;
 use transfer::{CLOCK_DIFFERENCE_MAX, megabytes};
 
+use self::clients::low_client_memory;
 use self::restarts::{failed_rewrite, fast_sync, old_snapshot};
 use super::profile::{Disk, Profile};
 use super::server_state::ServerState;
@@ -16,7 +18,7 @@ use super::server_state::ServerState;
 const EXPIRY_SECONDS: u64 = 14 * 24 * 3600;
 
 /// The kinds of the problems that are flaws.
-pub const FLAW_KINDS: [ProblemKind; 15] = [
+pub const FLAW_KINDS: [ProblemKind; 16] = [
     ProblemKind::UnknownSentinel,
     ProblemKind::ExpiringCertificate,
     ProblemKind::FailingDisk,
@@ -28,6 +30,7 @@ pub const FLAW_KINDS: [ProblemKind; 15] = [
     ProblemKind::MixedVersions,
     ProblemKind::FastSync,
     ProblemKind::OldSnapshot,
+    ProblemKind::LowClientMemory,
     ProblemKind::TooFewReplicas,
     ProblemKind::ReplicationPort,
     ProblemKind::FixedRole,
@@ -118,6 +121,7 @@ pub(crate) fn flaws(server: Server<'_>, role: Role<'_>, demands: Demands) -> Vec
             flaws.extend(own_flaws(server, demands));
             flaws.extend(fast_sync(server, demands.replicas));
             flaws.extend(old_snapshot(server));
+            flaws.extend(low_client_memory(server));
         }
         Role::Replica(primary) => {
             flaws.extend(own_flaws(server, demands));

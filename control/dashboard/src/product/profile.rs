@@ -12,8 +12,8 @@ use super::server_state::{ServerInfo, version};
 pub(crate) const DISKLESS_FIELD: &str = "repl-diskless-sync";
 
 /// The settings that are fields under their own names.
-pub(crate) const COMPARED_SETTINGS: [&str; 6] =
-    [EVENTS, DATABASES, VALUE_LIMIT, SAVE_POINTS, ON_SIGTERM, SYNC_REPLICAS_MAX];
+pub(crate) const COMPARED_SETTINGS: [&str; 7] =
+    [EVENTS, DATABASES, VALUE_LIMIT, SAVE_POINTS, ON_SIGTERM, SYNC_REPLICAS_MAX, CLIENT_MEMORY];
 pub(crate) const DISK_SETTINGS: [&str; 2] = [STOPS_WRITES, IGNORES_DISK];
 
 const EVENTS: &str = "notify-keyspace-events";
@@ -22,6 +22,7 @@ const VALUE_LIMIT: &str = "proto-max-bulk-len";
 const SAVE_POINTS: &str = "save";
 const ON_SIGTERM: &str = "shutdown-on-sigterm";
 const SYNC_REPLICAS_MAX: &str = "repl-diskless-sync-max-replicas";
+const CLIENT_MEMORY: &str = "maxmemory-clients";
 const STOPS_WRITES: &str = "stop-writes-on-bgsave-error";
 pub(crate) const IGNORES_DISK: &str = "replica-ignore-disk-write-errors";
 
@@ -61,6 +62,8 @@ pub(crate) struct Profile {
     pub(crate) events: Option<String>,
     pub(crate) databases: Option<u64>,
     pub(crate) value_bytes_max: Option<u64>,
+    /// Above this size of all buffers, it closes its largest clients. `None` without such a limit.
+    pub(crate) client_memory_max: Option<u64>,
     pub(crate) indexes: BTreeSet<String>,
     pub(crate) sentinels: Option<u64>,
     pub(crate) disk: Disk,
@@ -94,6 +97,7 @@ impl Profile {
             events: info.get(EVENTS).cloned(),
             databases: number(DATABASES),
             value_bytes_max: number(VALUE_LIMIT),
+            client_memory_max: text(CLIENT_MEMORY).and_then(|text| client_memory(text, memory)),
             indexes: text(INDEXES_FIELD)
                 .and_then(|json| serde_json::from_str(json).ok())
                 .unwrap_or_default(),
@@ -124,6 +128,15 @@ impl Profile {
         };
         transfer::has_events_of(own, other)
     }
+}
+
+/// The bytes of `maxmemory-clients`, which can be a percentage of `maxmemory`. 0 means no limit.
+fn client_memory(setting: &str, memory: ServerMemory) -> Option<u64> {
+    let bytes = match setting.strip_suffix('%') {
+        Some(percent) => (memory.limit / 100).saturating_mul(percent.parse().ok()?),
+        None => setting.parse().ok()?,
+    };
+    (bytes > 0).then_some(bytes)
 }
 
 /// Whether any client has subscribed to a channel.

@@ -165,6 +165,21 @@ fn what_endangers_the_data_at_a_restart_is_a_warning() {
 }
 
 #[test]
+fn a_limit_for_clients_that_one_reply_can_exceed_is_a_warning() {
+    for (own, is_low) in [
+        ("maxmemory-clients=0", false),
+        ("maxmemory-clients=10485760", true),
+        ("maxmemory-clients=536870912", false),
+        ("maxmemory-clients=5% maxmemory=0", false),
+        ("maxmemory-clients=5% maxmemory=4000000000", true),
+        ("maxmemory-clients=50% maxmemory=4000000000", false),
+    ] {
+        let expected = is_low.then_some((ProblemKind::LowClientMemory, Severity::Warning));
+        assert_eq!(found(own, "", |_| Role::Primary), Vec::from_iter(expected), "{own}");
+    }
+}
+
+#[test]
 fn a_server_that_saves_at_its_shutdown_does_not_stop_unsaved() {
     assert!(state("save= shutdown-on-sigterm=nosave").profile.stops_unsaved);
     assert!(!state("save= shutdown-on-sigterm=save").profile.stops_unsaved);
