@@ -36,6 +36,7 @@ mod library_sessions;
 mod like_one_server;
 mod modules;
 mod named_backends;
+mod neighbours;
 mod newer_commands;
 mod operation;
 mod operator_commands;

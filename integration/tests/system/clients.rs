@@ -5,6 +5,7 @@ pub(crate) mod contents;
 pub(crate) mod ledger;
 mod libraries;
 mod mirror;
+mod neighbours;
 mod observers;
 mod queues;
 
@@ -59,6 +60,9 @@ pub(crate) const CLIENTS: &[(&str, u64, Work)] = &[
     ("client:order", 30, observers::read_in_order),
     ("client:resending", 50, libraries::resend_pipelines),
     ("client:unlimited", 30, libraries::wait_without_limit),
+    ("client:bulk-load", 30, neighbours::load_in_bulk),
+    ("client:leaving", 30, neighbours::leave_at_once),
+    ("client:memory-filler", 60, neighbours::fill_memory),
 ];
 
 type Work = fn(&mut Client<'_>);

@@ -5,6 +5,7 @@ mod operations;
 
 use std::ops::Range;
 use std::process::Child;
+use std::sync::mpsc::{self, TryRecvError};
 use std::time::{Duration, SystemTime};
 
 use integration::ports::free_port;
@@ -52,6 +53,7 @@ pub(crate) const EVENTS: &[(&str, usize, Begin)] = &[
     ("primary:kill-ahead", 10, |it| it.kill_ahead()),
     ("primary:wipe", 8, |it| it.kill(it.primary(), true)),
     ("primary:freeze", 5, |it| it.freeze(it.primary())),
+    ("primary:slow", 4, |it| it.slow_down()),
     ("replica:kill", 3, |it| it.kill(Victim::Server(it.replica), false)),
     ("replica:wipe", 1, |it| it.kill(Victim::Server(it.replica), true)),
     ("replica:flush", 2, |it| it.flush_replica()),
@@ -232,6 +234,26 @@ impl<'a> Scene<'a> {
         self.site.freeze(victim);
         self.harms.push((victim, Harm::Frozen));
         self.repairs.push(Box::new(move |site| site.thaw(victim)));
+    }
+
+    /// The primary only serves others between slow commands.
+    fn slow_down(&mut self) {
+        let mut client = self.site.servers[self.primaries[self.group]].client();
+        ask(&mut client, "CLIENT SETNAME keyway-test");
+        let (repaired, repair) = mpsc::sync_channel::<()>(0);
+        let sleeper = std::thread::spawn(move || {
+            // A change of its role closes the connection.
+            while repair.try_recv() == Err(TryRecvError::Empty)
+                && client
+                    .try_command(&["DEBUG", "SLEEP", "0.3"])
+                    .is_ok_and(|reply| reply == b"+OK\r\n")
+            {}
+        });
+        self.harms.push((self.primary(), Harm::Frozen));
+        self.repairs.push(Box::new(move |_| {
+            drop(repaired);
+            sleeper.join().unwrap();
+        }));
     }
 
     fn kill(&mut self, victim: Victim, loses_files: bool) {

@@ -141,6 +141,14 @@ fn libraries_repeat_no_write_while_a_server_is_down() {
     );
 }
 
+#[test]
+fn heavy_neighbours_and_a_suspended_primary_leave_the_other_groups_alone() {
+    run_script(
+        "store=directory limits=tight length=15s primary:freeze client:bulk-load client:leaving client:memory-filler \
+         client:workers client:ledger",
+    );
+}
+
 const CUT_OFF_REPLICAS: &str = "store=directory durability=on servers=module primary:kill-ahead length=15s \
     client:commands client:ledger client:module-transactions";
 

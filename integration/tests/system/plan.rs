@@ -35,6 +35,7 @@ const SITE: &[&str] = &[
     "method=copy method=copy method=migrate",
     "settings=equal settings=equal settings=uneven",
     "failures=error failures=disconnect",
+    "limits=default limits=default limits=tight",
 ];
 
 /// The same for a round. `at` is the moment of a move at which the next event begins, and `hits` the side that it hits.
@@ -110,7 +111,10 @@ const IMPOSSIBLE: &[&str] = &[
     "replicas=0 promotion|replica:|reads=replicas|memory=evicting",
     "memory=evicting reads=replicas",
     // The stream alone fills such a replica. Redis 7.0 then refuses it for good, and the round cannot begin.
-    "memory=evicting client:long-pipeline",
+    "memory=evicting client:long-pipeline|client:bulk-load",
+    "limits=default client:memory-filler",
+    // They need more memory than that.
+    "limits=tight client:long-pipeline|client:large-jobs",
     "replica:flush store=own|reads=replicas|memory=evicting|primary:|refusal:",
     "replica:flush move hits=target",
     "member:full store=zookeeper",

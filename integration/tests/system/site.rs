@@ -426,6 +426,13 @@ impl Site {
         if self.rows.has("failures=disconnect") {
             options = options.config("server_failures = 'disconnect'");
         }
+        if self.rows.has("limits=tight") {
+            options = options
+                .config("proxy_max_clients = 300")
+                .config("proxy_max_offheap_size = '64mb'")
+                .config("session_request_bytes_max = '64mb'")
+                .config("session_bulk_bytes_max = '64mb'");
+        }
         if self.rows.has(SPLIT_TRANSACTIONS) {
             options = options.config("cross_slot_transactions = 'split'");
         }
