@@ -74,7 +74,7 @@ metrics! {
     CLIENTS_MAX: Gauge, "keyway_clients_max", [], "Maximum number of connected clients: proxy_max_clients.";
     CLIENTS_IDLE: Gauge, "keyway_clients_idle", [], "Connected clients that have sent nothing for some seconds, and need less memory.";
     CLIENTS_ACCEPTED: Counter, "keyway_clients_accepted_total", [], "Accepted clients.";
-    CLIENTS_LIMITED: Counter, "keyway_clients_closed_by_limits_total", [], "Clients disconnected because they read too slowly or had too many buffered bytes.";
+    CLIENTS_LIMITED: Counter, "keyway_clients_closed_by_limits_total", [], "Clients disconnected because they read too slowly, had too many buffered bytes, or waited for a slow server when a new client needed their place.";
     COMPRESSED: Counter, "keyway_compressed_values_total", [], "Values that were compressed before they were stored.";
     COMPRESSION_SAVED: Counter, "keyway_compression_saved_bytes_total", [], "Bytes by which compressed values became smaller.";
     WRONG_PASSWORDS: Counter, "keyway_client_wrong_passwords_total", [], "Failed authentications of clients with AUTH or HELLO.";
