@@ -36,7 +36,9 @@ impl HeavyLoad {
 
     pub(super) fn slow_commands() -> Self {
         let requests = 2000;
-        Self { clients: 1, pipeline: encode(&["BITCOUNT", BITMAP_KEY]).repeat(requests), requests }
+        // A proxy may merge equal reads.
+        let count = |start: usize| encode(&["BITCOUNT", BITMAP_KEY, &start.to_string(), "-1"]);
+        Self { clients: 1, pipeline: (0..requests).flat_map(count).collect(), requests }
     }
 
     pub(super) fn large_values() -> Self {
