@@ -79,8 +79,8 @@ pub(crate) use scripts::{DISCARDED, discarded};
 pub use status::{BackendRole, BackendStatus, ConnState, Target};
 pub(crate) use tracking::ChangeTracking;
 
-use crate::io::OutBuffer;
 use crate::io::local_queue::LocalQueue;
+use crate::io::{OutBuffer, UNDIVIDED_BYTES_MAX};
 use crate::message::client_error::RequestFailure;
 use crate::message::reply::ReplyTo;
 use crate::message::request;
@@ -394,7 +394,12 @@ impl BackendConnActor {
             return Ok(());
         }
         let unwritten = self.out.len();
-        let (written, flushed) = self.out.poll_send(cx, io);
+        let (written, flushed) =
+            if unwritten > UNDIVIDED_BYTES_MAX && self.worker.has_light_clients() {
+                self.out.poll_send_in_turns(cx, io)
+            } else {
+                self.out.poll_send(cx, io)
+            };
         if written > 0 {
             self.last_io_ms = self.worker.clock.now_ms();
             if self.is_late {

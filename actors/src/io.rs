@@ -28,8 +28,11 @@ pub(crate) fn detached(data: &Bytes, range: Range<usize>) -> Bytes {
     }
 }
 
-/// The most bytes of one large value that are read or written before the other clients of the worker continue (INVARIANT N-1).
-pub(crate) const TURN_BYTES_MAX: usize = 256 * 1024;
+/// The most bytes of a heavy client that are read or written before the light clients of the worker continue (INVARIANT N-1).
+pub(crate) const TURN_BYTES_MAX: usize = 64 * 1024;
+
+/// A value up to this size is not worth several turns.
+pub(crate) const UNDIVIDED_BYTES_MAX: usize = 256 * 1024;
 
 /// Wakes the task again after the worker has looked at all its sockets. A task that wakes itself would run up to 61 times first.
 pub(crate) fn end_turn(cx: &mut Context<'_>) {

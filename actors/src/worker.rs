@@ -13,6 +13,7 @@ pub(crate) mod forwarded_commands;
 pub(crate) mod key_uses;
 pub(crate) mod lease;
 mod lifecycle;
+mod light_clients;
 pub(crate) mod load;
 pub(crate) mod memory_rank;
 mod pause;

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use net::{Socket, socket};
 use tokio::io::AsyncWrite;
 
-use super::{TURN_BYTES_MAX, end_turn};
+use super::{TURN_BYTES_MAX, UNDIVIDED_BYTES_MAX, end_turn};
 
 /// Pieces up to this size are copied into the tail. A copy of 4 KB is cheaper than a reference count
 /// and an entry of the vectored write.
@@ -142,8 +142,7 @@ impl OutBuffer {
     }
 
     /// Writes until all bytes are written or the socket is full. Returns the number of bytes that this
-    /// call has written, and `Pending` if bytes remain. Then it has registered the waker. A piece above [`TURN_BYTES_MAX`] takes
-    /// several calls.
+    /// call has written, and `Pending` if bytes remain. Then it has registered the waker.
     ///
     /// # Errors
     /// Errors of the socket; `WriteZero` if it accepts no bytes.
@@ -161,10 +160,6 @@ impl OutBuffer {
                 Poll::Ready(Ok(count)) => {
                     self.advance(count);
                     written += count;
-                    if written >= TURN_BYTES_MAX && self.is_within_large_piece() {
-                        end_turn(cx);
-                        return (written, Poll::Pending);
-                    }
                 }
                 Poll::Ready(Err(error)) => return (written, Poll::Ready(Err(error))),
                 Poll::Pending => {
@@ -198,6 +193,31 @@ impl OutBuffer {
         }
         let (written, flushed) = self.poll_flush(cx, io);
         (sent + written, flushed)
+    }
+
+    /// The same, but it only writes [`TURN_BYTES_MAX`] of a large piece, and then lets the other tasks of the worker continue.
+    pub(crate) fn poll_send_in_turns(
+        &mut self,
+        cx: &mut Context<'_>,
+        io: &mut Socket,
+    ) -> (usize, Poll<std::io::Result<()>>) {
+        let front = self.segments.front().filter(|piece| piece.len() > UNDIVIDED_BYTES_MAX);
+        let Some(part) = front.and_then(|piece| piece.get(..TURN_BYTES_MAX)) else {
+            return self.poll_send(cx, io);
+        };
+        match Pin::new(io).poll_write(cx, part) {
+            Poll::Ready(Ok(0)) => (0, Poll::Ready(Err(std::io::ErrorKind::WriteZero.into()))),
+            Poll::Ready(Ok(count)) => {
+                self.advance(count);
+                end_turn(cx);
+                (count, Poll::Pending)
+            }
+            Poll::Ready(Err(error)) => (0, Poll::Ready(Err(error))),
+            Poll::Pending => {
+                self.is_stalled = true;
+                (0, Poll::Pending)
+            }
+        }
     }
 
     /// Releases the memory of an empty buffer, or adds it to `pool` if it is small.
@@ -243,10 +263,6 @@ impl OutBuffer {
         }
     }
 
-    fn is_within_large_piece(&self) -> bool {
-        self.segments.front().is_some_and(|piece| piece.len() > TURN_BYTES_MAX)
-    }
-
     fn seal_tail(&mut self) {
         if self.tail.len() == self.tail_written {
             self.tail.clear();
@@ -273,11 +289,8 @@ impl OutBuffer {
         let pieces = self.segments.iter().map(|segment| &segment[..]).chain([tail]);
         let mut count = 0;
         for (slice, piece) in slices.iter_mut().zip(pieces) {
-            *slice = IoSlice::new(piece.get(..TURN_BYTES_MAX).unwrap_or(piece));
+            *slice = IoSlice::new(piece);
             count += 1;
-            if piece.len() > TURN_BYTES_MAX {
-                break;
-            }
         }
         let slices = slices.get(..count).unwrap_or_default();
         let written = ready!(Pin::new(io).poll_write_vectored(cx, slices));

@@ -8,7 +8,7 @@
 //! |----------|------------------------|---------------------------------------------------------|
 //! | `Small`  | shared                 | at once                                                 |
 //! | `Medium` | shared                 | while the expected replies fit into a limit in bytes    |
-//! | `Large`  | for large replies      | likewise                                                |
+//! | `Large`  | for large values       | likewise                                                |
 //! | `Bulk`   | for deep pipelines     | likewise                                                |
 //!
 //! INVARIANT X-1: all requests in flight of a session have the same class. Otherwise a later request
@@ -25,7 +25,7 @@ pub(crate) enum ReplyClass {
     /// Larger replies, and the replies of a new session, whose size is unknown.
     Medium,
     Large,
-    /// Instead of `Small` and `Medium`, for a session with many or large requests: see `session/bulk.rs`.
+    /// Instead of `Small` and `Medium`, for a session with many requests in flight: see `session/bulk.rs`.
     Bulk,
 }
 
@@ -54,11 +54,11 @@ impl ExpectedReply {
         }
     }
 
-    /// The same size for a session on the bulk connection. Large replies keep their own connection.
-    pub(crate) fn in_bulk(self) -> Self {
+    /// The same size in the class `Large` or `Bulk`, for a session that has left the shared connection. Large replies keep their class.
+    pub(crate) fn moved_to(self, class: ReplyClass) -> Self {
         match self.class() {
             ReplyClass::Large => self,
-            _ => Self((3 << CLASS_SHIFT) | (self.0 & STEP_MASK)),
+            _ => Self(Self::new(class, 0).0 | (self.0 & STEP_MASK)),
         }
     }
 

@@ -11,12 +11,16 @@
 //! A *burst* lasts until the window is empty again. The connection only changes between bursts, so the requests keep their order
 //! . While other clients are active, [`Pace`] limits a session whose commands are slow.
 //!
+//! A session with large requests uses the connection for large replies instead. After a large value, a server reads as much at once from
+//! that connection, which would be thousands of small requests.
+//!
 //! Bounds: these limits hold a session back for at most two periods of [`PATIENCE`] without a reply. It then gets its whole
 //! window, so that it reads up to the end of its input, and notices a client that has given up.
 
 mod pace;
 
 use std::pin::Pin;
+use std::rc::Rc;
 use std::task::Context;
 use std::time::Duration;
 
@@ -24,9 +28,10 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use super::SessionActor;
 use super::entry::batch::Batch;
-use crate::client::window::WindowLimits;
+use crate::client::window::{ReplyWindow, WindowLimits};
+use crate::message::expected_reply::ReplyClass;
 use crate::message::reply::Ticket;
-use crate::worker::Settings;
+use crate::worker::{Settings, Worker};
 use pace::Pace;
 
 /// The window on the shared connection. With small values, a server reads as many requests of one client at once.
@@ -35,8 +40,8 @@ const SHARED_LIMITS: WindowLimits = WindowLimits { requests_max: 256, bytes_max:
 /// After this many bursts that would have fit into [`SHARED_LIMITS`], a session returns to the shared connection.
 const SHALLOW_BURSTS_MAX: u8 = 8;
 
-/// A session on the shared connection counts as active for this long after a request.
-const ACTIVE_MS: u64 = 1000;
+/// From this size on, a server enlarges its buffer for a value.
+const LARGE_VALUE_BYTES: usize = 32 * 1024;
 
 const PATIENCE: Duration = Duration::from_millis(200);
 
@@ -44,6 +49,8 @@ const PATIENCE: Duration = Duration::from_millis(200);
 pub(super) struct Bulk {
     /// Its requests in flight still use the shared connection.
     is_changing: bool,
+    /// That of its next burst.
+    class: ReplyClass,
     /// The bursts that have begun since the last deep one.
     shallow_bursts: u8,
     pace: Pace,
@@ -52,6 +59,8 @@ pub(super) struct Bulk {
     patience: Pin<Box<Sleep>>,
     /// The oldest request in flight when `patience` began.
     awaited: Option<Ticket>,
+    /// Each such session of the worker has a clone.
+    counted: Rc<()>,
 }
 
 struct Probe {
@@ -62,14 +71,16 @@ struct Probe {
 }
 
 impl Bulk {
-    fn new() -> Self {
+    fn new(class: ReplyClass, worker: &Worker) -> Self {
         Self {
             is_changing: true,
+            class,
             shallow_bursts: 0,
             pace: Pace::default(),
             probe: None,
             patience: Box::pin(sleep(PATIENCE)),
             awaited: None,
+            counted: Rc::clone(&worker.io.bulk_sessions),
         }
     }
 
@@ -98,10 +109,10 @@ pub(super) fn shared_limits(settings: &Settings) -> WindowLimits {
 /// Called after requests have entered the window, before their batch is sent.
 #[inline(always)]
 pub(super) fn classify(session: &mut SessionActor, batch: &mut Batch) {
-    if session.bulk.is_none() && session.window.has_room() {
-        session.worker.io.light_request_ms.set(session.worker.clock.now_ms());
-    } else {
+    if session.bulk.is_some() || !session.window.has_room() {
         classify_deep(session, batch);
+    } else if !session.window.is_empty() {
+        session.worker.note_light_request();
     }
 }
 
@@ -114,6 +125,7 @@ fn classify_deep(session: &mut SessionActor, batch: &mut Batch) {
     let Some(bulk) = &mut session.bulk else { return };
     if is_deep {
         bulk.shallow_bursts = 0;
+        bulk.class = class_of(&session.window);
     }
     if bulk.probe.is_none()
         && let Some(last) = batch.requests.last()
@@ -123,12 +135,19 @@ fn classify_deep(session: &mut SessionActor, batch: &mut Batch) {
     }
 }
 
+/// The class for a session whose window is deep.
+fn class_of(window: &ReplyWindow) -> ReplyClass {
+    let has_large_requests = window.request_bytes() >= window.len() * LARGE_VALUE_BYTES;
+    if has_large_requests { ReplyClass::Large } else { ReplyClass::Bulk }
+}
+
 /// Changes the connection at once if all requests in the window are still in this batch. Otherwise their replies come first.
 fn begin_change(session: &mut SessionActor, batch: &mut Batch) {
-    session.bulk = Some(Box::new(Bulk::new()));
+    let class = class_of(&session.window);
+    session.bulk = Some(Box::new(Bulk::new(class, &session.worker)));
     if batch.requests.len() == session.window.len() {
         for request in &mut batch.requests {
-            request.reply = request.reply.in_bulk();
+            request.reply = request.reply.moved_to(class);
         }
         begin_burst(session);
     } else {
@@ -146,7 +165,7 @@ pub(super) fn begin_burst(session: &mut SessionActor) {
         bulk.is_changing = false;
         bulk.shallow_bursts += 1;
     }
-    session.reply_sizes.set_bulk(session.bulk.is_some());
+    session.reply_sizes.set_bulk_class(session.bulk.as_ref().map(|bulk| bulk.class));
     update_limits(session);
 }
 
@@ -157,7 +176,8 @@ pub(super) fn adapt(session: &mut SessionActor, cx: &mut Context<'_>) {
     let was_full = !session.window.has_room();
     if let Some(probe) = bulk.probe.take_if(|probe| session.window.is_sent(probe.ticket)) {
         let latency_us = session.worker.clock.now_us().saturating_sub(probe.sent_us);
-        bulk.pace.update(probe.depth, latency_us);
+        let sessions = Rc::strong_count(&bulk.counted) - 1;
+        bulk.pace.update(probe.depth, latency_us, sessions);
     }
     update_limits(session);
     if !session.window.has_room()
@@ -174,12 +194,11 @@ pub(super) fn adapt(session: &mut SessionActor, cx: &mut Context<'_>) {
 fn update_limits(session: &mut SessionActor) {
     let worker = &session.worker;
     let mut limits = worker.settings.window_limits();
-    let has_neighbours = worker.clock.now_ms() < worker.io.light_request_ms.get() + ACTIVE_MS;
     match &session.bulk {
         None => limits = shared_limits(&worker.settings),
         // An empty window always has room.
         Some(bulk) if bulk.is_changing => limits.requests_max = 0,
-        Some(bulk) if has_neighbours => {
+        Some(bulk) if worker.has_light_clients() => {
             limits.requests_max = limits.requests_max.min(bulk.pace.requests_max());
         }
         Some(_) => {}

@@ -22,7 +22,7 @@ use crate::client::record::{ClientRecord, WATCHED_AFTER_MS};
 use crate::client::window::{
     SlowRecorder, continue_expanding, is_within_read, take_largest_expanded, waits_for_client,
 };
-use crate::io::{TURN_BYTES_MAX, end_turn};
+use crate::io::{TURN_BYTES_MAX, UNDIVIDED_BYTES_MAX, end_turn};
 use crate::message::client_error::CloseReason;
 use crate::stats::slow_log;
 use crate::stats::slow_log::{Parts, Slow, wrapped};
@@ -30,9 +30,6 @@ use crate::worker::Worker;
 
 /// The most reads before the other clients of the worker continue.
 const READS_PER_TURN: usize = 4;
-
-/// A session with a deep pipeline reads once per turn, and at most this much. Its requests take the worker about 0.05 ms.
-const BULK_READ_BYTES: usize = 32 * 1024;
 
 /// The most bytes that are read from a client while a blocking command runs. If it sends more, the proxy
 /// does not notice that it disconnects.
@@ -195,7 +192,7 @@ impl SessionActor {
     }
 
     fn read(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
-        for _ in 0..READS_PER_TURN {
+        for reads in 0..READS_PER_TURN {
             if !self.may_enter() {
                 return self.watch_blocked_client(cx);
             }
@@ -214,29 +211,31 @@ impl SessionActor {
             if !self.input.watch.is_readable(&self.io, cx) && self.input.backlog.bytes() == 0 {
                 return Ok(());
             }
+            if reads > 0 && self.must_make_way() {
+                break;
+            }
             let is_between_pieces = pipeline::is_piece_complete(self);
             let Poll::Ready(data) = self.poll_read(cx)? else { return Ok(()) };
             if is_between_pieces {
                 pipeline::begin_piece(self);
             }
-            let Some(data) = data else {
-                if self.input.partial.len() >= TURN_BYTES_MAX && !self.input.is_half_closed {
-                    break;
-                }
-                continue;
-            };
+            let Some(data) = data else { continue };
             if !pipeline::admit_bytes(self, data.len()) {
                 self.drain(CloseReason::ServerLost);
                 return Ok(());
             }
             self.take_requests(data);
-            if self.bulk.is_some() {
-                break;
-            }
         }
         // There may be more data, for which the socket does not wake the session again.
         end_turn(cx);
         Ok(())
+    }
+
+    /// Whether this client is heavy, and the worker has light ones. It then reads only once per turn, and little (INVARIANT N-1).
+    #[inline]
+    fn must_make_way(&self) -> bool {
+        (self.bulk.is_some() || self.input.missing > UNDIVIDED_BYTES_MAX)
+            && self.worker.has_light_clients()
     }
 
     /// Reads ahead while a command runs that ends if the client disconnects.
@@ -312,16 +311,18 @@ impl SessionActor {
     /// is incomplete.
     fn poll_read(&mut self, cx: &mut TaskContext<'_>) -> Poll<Result<Option<Bytes>, CloseReason>> {
         let is_large = self.input.partial.len() + self.input.missing > LARGE_REQUEST_BYTES;
+        let makes_way = self.must_make_way();
         let (io, backlog) = (&mut self.io, &mut self.input.backlog);
         let (read, data) = if is_large {
             self.input.large.reserve(&mut self.input.partial, self.input.missing);
-            let mut buffer = (&mut self.input.partial).limit(TURN_BYTES_MAX);
+            let bytes_max = if makes_way { TURN_BYTES_MAX } else { usize::MAX };
+            let mut buffer = (&mut self.input.partial).limit(bytes_max);
             (backlog.poll_read(io, cx, &mut buffer), None)
         } else {
             let mut arena = self.worker.io.arena.borrow_mut();
             let mut bytes_max = self.input.large.read_bytes_max();
-            if self.bulk.is_some() {
-                bytes_max = bytes_max.min(BULK_READ_BYTES);
+            if makes_way {
+                bytes_max = bytes_max.min(TURN_BYTES_MAX);
             }
             let mut buffer = arena.begin(&self.input.partial).limit(bytes_max);
             let read = backlog.poll_read(io, cx, &mut buffer);

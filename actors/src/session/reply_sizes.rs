@@ -57,8 +57,8 @@ pub(super) struct ReplySizes {
     /// Whether replies are small and no change is pending. Most sessions are in this state, and then
     /// requests and replies need no further computation.
     is_steady: bool,
-    /// Whether the session uses the bulk connection, unless its replies are large.
-    is_bulk: bool,
+    /// Replaces `class` while the session has too many requests for the shared connection, unless its replies are large.
+    bulk_class: Option<ReplyClass>,
     /// The estimate for requests whose replies may be large.
     expected: ExpectedReply,
     /// The estimate for all other requests.
@@ -77,7 +77,7 @@ impl Default for ReplySizes {
             next_class: class,
             smaller_batches: 0,
             is_steady: false,
-            is_bulk: false,
+            bulk_class: None,
             expected: ExpectedReply::FIRST,
             expected_small: ExpectedReply::new(class, 0),
         }
@@ -119,9 +119,9 @@ impl ReplySizes {
         }
     }
 
-    /// Changes to the bulk connection, or back. No request may be in flight.
-    pub(super) fn set_bulk(&mut self, is_bulk: bool) {
-        self.is_bulk = is_bulk;
+    /// Leaves the shared connection, or returns to it. No request may be in flight.
+    pub(super) fn set_bulk_class(&mut self, class: Option<ReplyClass>) {
+        self.bulk_class = class;
         self.refresh();
     }
 
@@ -232,9 +232,9 @@ impl ReplySizes {
             ExpectedReply::new(self.class, self.bytes)
         };
         self.expected_small = ExpectedReply::new(self.class, 0);
-        if self.is_bulk {
-            self.expected = self.expected.in_bulk();
-            self.expected_small = self.expected_small.in_bulk();
+        if let Some(class) = self.bulk_class {
+            self.expected = self.expected.moved_to(class);
+            self.expected_small = self.expected_small.moved_to(class);
         }
     }
 }

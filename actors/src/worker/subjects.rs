@@ -1,6 +1,7 @@
 //! The state of a worker for the subjects `io`, `stats` and `servers`.
 
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 
 use hot_keys::{HotSet, Sampler};
 use net::pipe::Pipes;
@@ -39,7 +40,9 @@ pub(crate) struct WorkerIo {
     /// Requests for the router.
     pub(crate) batches: LocalQueue<RouteBatch>,
     /// When a session last took requests for the shared connections.
-    pub(crate) light_request_ms: Cell<u64>,
+    pub(super) light_request_ms: Cell<u64>,
+    /// Each session that has left the shared connections has a clone.
+    pub(crate) bulk_sessions: Rc<()>,
 }
 
 /// What is recorded about requests, besides the counters.

@@ -9,7 +9,7 @@
 /// The lowest limit. With so few requests in flight, their latency counts as the round trip.
 const REQUESTS_MIN: usize = 64;
 
-/// A session whose replies arrive within this time gets no limit.
+/// The time of the server that each bulk session may have in flight. A whole window of fast commands needs less.
 const SLACK_US: u64 = 20_000;
 
 /// See the module.
@@ -30,19 +30,20 @@ impl Pace {
         self.requests_max
     }
 
-    /// Takes the latency of a request that was the last of `depth` requests in flight.
-    pub(super) fn update(&mut self, depth: usize, latency_us: u64) {
+    /// Takes the latency of a request that was the last of `depth` requests in flight. It may have waited for all bulk `sessions`.
+    pub(super) fn update(&mut self, depth: usize, latency_us: u64, sessions: usize) {
+        let slack_us = SLACK_US * sessions as u64;
         if depth <= REQUESTS_MIN {
             self.round_trip_us = Some(latency_us);
         }
         let Some(round_trip_us) = self.round_trip_us else {
-            if latency_us > SLACK_US {
+            if latency_us > slack_us {
                 // A later request measures the round trip.
                 self.requests_max = REQUESTS_MIN;
             }
             return;
         };
-        let target_us = round_trip_us * 3 / 2 + SLACK_US;
+        let target_us = round_trip_us * 3 / 2 + slack_us;
         let answered_in_target = depth as u64 * target_us / latency_us.max(1);
         let answered_in_target = usize::try_from(answered_in_target).unwrap_or(usize::MAX);
         self.requests_max = if latency_us > target_us {
@@ -64,7 +65,7 @@ mod tests {
     fn settle(pace: &mut Pace, round_trip_us: u64, request_us: u64) -> usize {
         for _ in 0..20 {
             let depth = pace.requests_max().min(WINDOW);
-            pace.update(depth, round_trip_us + depth as u64 * request_us);
+            pace.update(depth, round_trip_us + depth as u64 * request_us, 1);
         }
         pace.requests_max().min(WINDOW)
     }
@@ -74,6 +75,13 @@ mod tests {
         for round_trip_us in [50, 1000, 15_000, 100_000] {
             assert_eq!(settle(&mut Pace::default(), round_trip_us, 1), WINDOW, "{round_trip_us}");
         }
+    }
+
+    #[test]
+    fn sessions_that_wait_for_each_other_keep_their_windows() {
+        let mut pace = Pace::default();
+        pace.update(WINDOW, 8 * 10_000, 8);
+        assert!(pace.requests_max() >= WINDOW);
     }
 
     #[test]
@@ -96,7 +104,7 @@ mod tests {
     fn the_short_end_of_a_pipeline_does_not_reduce_the_window() {
         let mut pace = Pace::default();
         settle(&mut pace, 50_000, 1);
-        pace.update(3, 50_003);
+        pace.update(3, 50_003, 1);
         assert!(pace.requests_max() >= WINDOW);
     }
 }
