@@ -250,6 +250,10 @@ impl Handler<Tick> for RouterActor {
         if let Some(retry_to) = self.retry_to.as_ref().filter(|_| is_checking) {
             self.backends.connect_unused(&self.worker, retry_to);
         }
+        if let Some(retry_to) = &self.retry_to {
+            let open = |class| self.backends.connect_beside_shared(class, &self.worker, retry_to);
+            self.worker.servers.bulk_conns.update(open);
+        }
         for conn in self.backends.conns() {
             conn.addr.do_send(Tick);
         }

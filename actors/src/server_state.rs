@@ -2,6 +2,7 @@
 //!
 //! The layers above read and update this state. `servers` sends the requests of the proxy itself.
 
+pub(crate) mod bulk_conns;
 pub(crate) mod busy_servers;
 pub mod connection_name;
 pub mod expected_primaries;

@@ -188,11 +188,6 @@ impl ReplyWindow {
         self.held.bytes.len() + self.segment_bytes
     }
 
-    /// The ticket of the request whose reply leaves next.
-    pub(crate) fn oldest_ticket(&self) -> Ticket {
-        Ticket::from_number(self.head)
-    }
-
     /// The ticket of the next request.
     pub(crate) fn next_ticket(&self) -> Ticket {
         // Tickets stay distinct, because the window is much smaller than their range.

@@ -6,6 +6,8 @@ use std::num::NonZeroU32;
 
 use command::Protocol;
 
+use super::expected_reply::ReplyClass;
+
 /// Identifies a client that has enabled tracking, within its worker.
 pub(crate) type TrackingId = NonZeroU32;
 
@@ -34,6 +36,19 @@ impl ConnMode {
     /// Whether requests in both modes use the same connection.
     pub(crate) fn is_same_conn(self, other: Self) -> bool {
         Self { is_marked: other.is_marked, ..self } == other
+    }
+
+    /// The number of the connection for a class of requests, among those that clients share to one backend.
+    #[inline]
+    pub(crate) fn conn_index(self, class: ReplyClass) -> usize {
+        let mode_index =
+            2 * usize::from(self.database) + usize::from(self.protocol == Protocol::Resp3);
+        let class_index = match class {
+            ReplyClass::Small | ReplyClass::Medium => 0,
+            ReplyClass::Large => 1,
+            ReplyClass::Bulk => 2,
+        };
+        3 * mode_index + class_index
     }
 
     /// The same mode without tracking.

@@ -10,7 +10,6 @@ use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 
 use actix::prelude::*;
-use command::Protocol;
 use routing::BackendAddr;
 
 use super::routes::BackendIndex;
@@ -36,7 +35,7 @@ pub(super) struct Conn {
 struct Backend {
     addr: BackendAddr,
     role: BackendRole,
-    /// In the order of [`conn_index`].
+    /// In the order of [`ConnMode::conn_index`].
     conns: Vec<Option<Conn>>,
     /// Those of clients that have enabled tracking.
     tracking: Vec<Conn>,
@@ -68,17 +67,6 @@ impl Backend {
         }
         self.tracking.get(index)
     }
-}
-
-/// The position of a connection among those of its backend.
-fn conn_index(mode: ConnMode, class: ReplyClass) -> usize {
-    let mode_index = 2 * usize::from(mode.database) + usize::from(mode.protocol == Protocol::Resp3);
-    let class_index = match class {
-        ReplyClass::Small | ReplyClass::Medium => 0,
-        ReplyClass::Large => 1,
-        ReplyClass::Bulk => 2,
-    };
-    3 * mode_index + class_index
 }
 
 #[derive(Default)]
@@ -151,7 +139,7 @@ impl Backends {
         if mode.tracking.is_some() {
             return entry.tracking_conn(mode, open);
         }
-        let index = conn_index(mode, class);
+        let index = mode.conn_index(class);
         if entry.conns.len() <= index {
             entry.conns.resize_with(index + 1, || None);
         }
@@ -173,6 +161,32 @@ impl Backends {
                 self.conn(BackendIndex(index), mode, ReplyClass::Small, worker, retry_to);
             }
         }
+    }
+
+    /// Opens a connection of this class beside each shared one that is ready. Returns whether all of them are ready, too.
+    pub(super) fn connect_beside_shared(
+        &mut self,
+        class: ReplyClass,
+        worker: &Rc<Worker>,
+        retry_to: &Recipient<RetryBatch>,
+    ) -> bool {
+        let mut shared = Vec::new();
+        for (index, backend) in self.list.iter().enumerate() {
+            let Some(backend) = backend else { continue };
+            for (position, conn) in backend.conns.iter().enumerate() {
+                let Some(Conn { status, .. }) = conn else { continue };
+                let mode = status.target.mode;
+                if position == mode.conn_index(ReplyClass::Small) && status.is_ready() {
+                    shared.push((BackendIndex(index), mode));
+                }
+            }
+        }
+        let mut are_ready = true;
+        for (backend, mode) in shared {
+            let conn = self.conn(backend, mode, class, worker, retry_to);
+            are_ready &= conn.is_some_and(|conn| conn.status.is_ready());
+        }
+        are_ready
     }
 
     /// Every open connection.

@@ -1,41 +1,38 @@
 //! Keeps the backlog of a deep pipeline away from the light requests of other clients (INVARIANT N-1).
 //!
 //! A server answers the requests of one connection in order, but turns to its other connections after every 16 KB. So a session
-//! only has a small window on the shared connection. If it fills that window, it changes to the bulk connection:
+//! that exceeds a small window on the shared connection changes to the bulk connection:
 //!
 //! ```text
-//! shared ── fills its window ──► changing ── no request in flight ──► bulk ── 8 shallow bursts ──► shared
-//!    └───── fills it with requests that are not sent yet ──────────────┘
+//! shared ── exceeds the window ──► changing ── no request in flight ──► bulk ── 8 shallow bursts ──► shared
+//!    └───── exceeds it with requests that are not sent yet ──────────────┘
 //! ```
 //!
 //! A *burst* lasts until the window is empty again. The connection only changes between bursts, so the requests keep their order
-//! (X-1). While other clients are active, [`Pace`] limits a session whose commands are slow.
+//! (X-1). A session with large requests uses the connection for large replies instead. After a large value, a server reads as much at
+//! once from that connection, which would be thousands of small requests.
 //!
-//! A session with large requests uses the connection for large replies instead. After a large value, a server reads as much at once from
-//! that connection, which would be thousands of small requests.
-//!
-//! Bounds: these limits hold a session back for at most two periods of [`PATIENCE`] without a reply. It then gets its whole
-//! window, so that it reads up to the end of its input, and notices a client that has given up (R-8).
-
-mod pace;
+//! Bounds: a changing session stops reading for at most [`PATIENCE`], and then finishes its burst on the shared connection. With unread
+//! requests, a shutdown would cut its pipeline, and it would not notice that its client has given up (R-8). Only a session that has
+//! filled its whole window waits for all replies, because it has unread requests anyway.
 
 use std::pin::Pin;
-use std::rc::Rc;
 use std::task::Context;
 use std::time::Duration;
 
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Sleep, sleep};
 
 use super::SessionActor;
 use super::entry::batch::Batch;
 use crate::client::window::{ReplyWindow, WindowLimits};
 use crate::message::expected_reply::ReplyClass;
-use crate::message::reply::Ticket;
-use crate::worker::{Settings, Worker};
-use pace::Pace;
+use crate::worker::Settings;
 
 /// The window on the shared connection. With small values, a server reads as many requests of one client at once.
 const SHARED_LIMITS: WindowLimits = WindowLimits { requests_max: 256, bytes_max: 256 * 1024 };
+
+/// The limits of a session that waits for all its replies. An empty window always has room.
+const NO_ROOM: WindowLimits = WindowLimits { requests_max: 0, bytes_max: 0 };
 
 /// After this many bursts that would have fit into [`SHARED_LIMITS`], a session returns to the shared connection.
 const SHALLOW_BURSTS_MAX: u8 = 8;
@@ -43,58 +40,19 @@ const SHALLOW_BURSTS_MAX: u8 = 8;
 /// From this size on, a server enlarges its buffer for a value.
 const LARGE_VALUE_BYTES: usize = 32 * 1024;
 
-const PATIENCE: Duration = Duration::from_millis(200);
+/// Enough for the replies to a shared window of ordinary commands, also from another zone.
+const PATIENCE: Duration = Duration::from_millis(4);
 
-/// The state of a session that uses the bulk connection, or changes to it.
+/// The state of a session that has exceeded the window of the shared connection.
 pub(super) struct Bulk {
-    /// Its requests in flight still use the shared connection.
-    is_changing: bool,
-    /// That of its next burst.
+    /// The class of its next burst.
     class: ReplyClass,
+    /// Whether its current burst uses the shared connection.
+    is_changing: bool,
+    /// Set while it waits for the end of that burst.
+    patience: Option<Pin<Box<Sleep>>>,
     /// The bursts that have begun since the last deep one.
     shallow_bursts: u8,
-    pace: Pace,
-    /// The request whose latency is measured.
-    probe: Option<Probe>,
-    patience: Pin<Box<Sleep>>,
-    /// The oldest request in flight when `patience` began.
-    awaited: Option<Ticket>,
-    /// Each such session of the worker has a clone.
-    counted: Rc<()>,
-}
-
-struct Probe {
-    ticket: Ticket,
-    sent_us: u64,
-    /// The requests of the session that were in flight, with this one.
-    depth: usize,
-}
-
-impl Bulk {
-    fn new(class: ReplyClass, worker: &Worker) -> Self {
-        Self {
-            is_changing: true,
-            class,
-            shallow_bursts: 0,
-            pace: Pace::default(),
-            probe: None,
-            patience: Box::pin(sleep(PATIENCE)),
-            awaited: None,
-            counted: Rc::clone(&worker.io.bulk_sessions),
-        }
-    }
-
-    /// Whether the same request has been the oldest one for a whole period. Otherwise the task is woken to ask again.
-    fn is_stuck(&mut self, oldest: Ticket, cx: &mut Context<'_>) -> bool {
-        if self.patience.as_mut().poll(cx).is_pending() {
-            return false;
-        }
-        if self.awaited.replace(oldest) == Some(oldest) {
-            return true;
-        }
-        self.patience.as_mut().reset(Instant::now() + PATIENCE);
-        self.patience.as_mut().poll(cx).is_ready()
-    }
 }
 
 /// The window of a session on the shared connection.
@@ -118,20 +76,18 @@ pub(super) fn classify(session: &mut SessionActor, batch: &mut Batch) {
 
 #[inline(never)]
 fn classify_deep(session: &mut SessionActor, batch: &mut Batch) {
-    let is_deep = !session.window.is_below(SHARED_LIMITS);
-    if is_deep && session.bulk.is_none() {
-        begin_change(session, batch);
+    if session.window.is_below(SHARED_LIMITS) {
+        return;
     }
-    let Some(bulk) = &mut session.bulk else { return };
-    if is_deep {
-        bulk.shallow_bursts = 0;
-        bulk.class = class_of(&session.window);
-    }
-    if bulk.probe.is_none()
-        && let Some(last) = batch.requests.last()
-    {
-        let sent_us = session.worker.clock.now_us();
-        bulk.probe = Some(Probe { ticket: last.ticket, sent_us, depth: session.window.len() });
+    let class = class_of(&session.window);
+    let conns = &session.worker.servers.bulk_conns;
+    conns.request(class);
+    let Some(bulk) = &mut session.bulk else { return begin_change(session, batch, class) };
+    bulk.class = class;
+    bulk.shallow_bursts = 0;
+    let is_full = !session.window.is_below(session.worker.settings.window_limits());
+    if bulk.is_changing && is_full && conns.are_ready(class) {
+        session.window.set_limits(NO_ROOM);
     }
 }
 
@@ -142,66 +98,51 @@ fn class_of(window: &ReplyWindow) -> ReplyClass {
 }
 
 /// Changes the connection at once if all requests in the window are still in this batch. Otherwise their replies come first.
-fn begin_change(session: &mut SessionActor, batch: &mut Batch) {
-    let class = class_of(&session.window);
-    session.bulk = Some(Box::new(Bulk::new(class, &session.worker)));
-    if batch.requests.len() == session.window.len() {
-        for request in &mut batch.requests {
-            request.reply = request.reply.moved_to(class);
+fn begin_change(session: &mut SessionActor, batch: &mut Batch, class: ReplyClass) {
+    let mut bulk = Bulk { class, is_changing: true, patience: None, shallow_bursts: 0 };
+    let mut limits = session.worker.settings.window_limits();
+    if session.worker.servers.bulk_conns.are_ready(class) {
+        // A script may only be known to be loaded for the shared connection.
+        let has_script = batch.requests.iter().any(|request| request.is_script);
+        if batch.requests.len() == session.window.len() && !has_script {
+            for request in &mut batch.requests {
+                request.reply = request.reply.moved_to(class);
+            }
+            session.reply_sizes.set_bulk_class(Some(class));
+            bulk.is_changing = false;
+        } else {
+            bulk.patience = Some(Box::pin(sleep(PATIENCE)));
+            limits = NO_ROOM;
         }
-        begin_burst(session);
-    } else {
-        update_limits(session);
     }
+    session.window.set_limits(limits);
+    session.bulk = Some(Box::new(bulk));
 }
 
-/// Chooses the connection for the next burst of a session that has a [`Bulk`]. No request may have been sent without a reply.
+/// Chooses the connection for the next burst of a session that has a [`Bulk`]. No request may be in flight.
 #[inline(never)]
 pub(super) fn begin_burst(session: &mut SessionActor) {
     let Some(bulk) = &mut session.bulk else { return };
     if bulk.shallow_bursts == SHALLOW_BURSTS_MAX {
         session.bulk = None;
-    } else {
-        bulk.is_changing = false;
-        bulk.shallow_bursts += 1;
+        session.reply_sizes.set_bulk_class(None);
+        session.window.set_limits(shared_limits(&session.worker.settings));
+        return;
     }
-    session.reply_sizes.set_bulk_class(session.bulk.as_ref().map(|bulk| bulk.class));
-    update_limits(session);
+    let is_ready = session.worker.servers.bulk_conns.are_ready(bulk.class);
+    bulk.is_changing = !is_ready;
+    bulk.patience = None;
+    bulk.shallow_bursts += 1;
+    session.reply_sizes.set_bulk_class(is_ready.then_some(bulk.class));
+    session.window.set_limits(session.worker.settings.window_limits());
 }
 
-/// Adapts the window of a session that has a [`Bulk`] to its last replies. Called at the end of each turn.
+/// Lets a session read again if it has waited too long for the end of its burst. Called at the end of each turn.
 #[inline(never)]
-pub(super) fn adapt(session: &mut SessionActor, cx: &mut Context<'_>) {
+pub(super) fn check_patience(session: &mut SessionActor, cx: &mut Context<'_>) {
     let Some(bulk) = &mut session.bulk else { return };
-    let was_full = !session.window.has_room();
-    if let Some(probe) = bulk.probe.take_if(|probe| session.window.is_sent(probe.ticket)) {
-        let latency_us = session.worker.clock.now_us().saturating_sub(probe.sent_us);
-        let sessions = Rc::strong_count(&bulk.counted) - 1;
-        bulk.pace.update(probe.depth, latency_us, sessions);
-    }
-    update_limits(session);
-    if !session.window.has_room()
-        && let Some(bulk) = &mut session.bulk
-        && bulk.is_stuck(session.window.oldest_ticket(), cx)
-    {
+    if bulk.patience.take_if(|patience| patience.as_mut().poll(cx).is_ready()).is_some() {
         session.window.set_limits(session.worker.settings.window_limits());
-    }
-    if was_full && session.window.has_room() {
         cx.waker().wake_by_ref();
     }
-}
-
-fn update_limits(session: &mut SessionActor) {
-    let worker = &session.worker;
-    let mut limits = worker.settings.window_limits();
-    match &session.bulk {
-        None => limits = shared_limits(&worker.settings),
-        // An empty window always has room.
-        Some(bulk) if bulk.is_changing => limits.requests_max = 0,
-        Some(bulk) if worker.has_light_clients() => {
-            limits.requests_max = limits.requests_max.min(bulk.pace.requests_max());
-        }
-        Some(_) => {}
-    }
-    session.window.set_limits(limits);
 }

@@ -120,7 +120,7 @@ impl SessionActor {
             }
         }
         if self.bulk.is_some() {
-            bulk::adapt(self, cx);
+            bulk::check_patience(self, cx);
         }
         if self.phase == Phase::Draining && self.window.is_empty() && self.out.is_empty() {
             return self.finish(cx);

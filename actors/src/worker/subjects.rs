@@ -1,7 +1,6 @@
 //! The state of a worker for the subjects `io`, `stats` and `servers`.
 
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
 
 use hot_keys::{HotSet, Sampler};
 use net::pipe::Pipes;
@@ -17,6 +16,7 @@ use crate::message::expected_reply::FirstReplies;
 use crate::message::request::ReturnedBatch;
 use crate::message::route_batch::RouteBatch;
 use crate::scripts::LoadedScripts;
+use crate::server_state::bulk_conns::BulkConns;
 use crate::server_state::idle_conns::IdleConns;
 use crate::server_state::slot_owners::SlotOwners;
 use crate::server_state::unit_support::UnitSupport;
@@ -41,8 +41,6 @@ pub(crate) struct WorkerIo {
     pub(crate) batches: LocalQueue<RouteBatch>,
     /// When a session last took requests for the shared connections.
     pub(super) light_request_ms: Cell<u64>,
-    /// Each session that has left the shared connections has a clone.
-    pub(crate) bulk_sessions: Rc<()>,
 }
 
 /// What is recorded about requests, besides the counters.
@@ -65,6 +63,7 @@ pub(crate) struct WorkerStats {
 #[derive(Default)]
 pub(crate) struct WorkerServers {
     pub(crate) first_replies: FirstReplies,
+    pub(crate) bulk_conns: BulkConns,
     /// All slots are on one server, and none migrates. False with `cross_slot = "strict"`.
     pub(crate) has_one_server: Cell<bool>,
     /// The servers are the nodes of a Redis Cluster.

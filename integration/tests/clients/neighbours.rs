@@ -26,15 +26,30 @@ fn wait_blocked(server: &RedisServer, conns: &str) {
     });
 }
 
+/// Sends deep pipelines for a key of this server until the worker uses its bulk connection.
+fn open_bulk_conns(proxy: &KeywayProxy, server: &RedisServer, key: &str) {
+    let (mut light, mut heavy) = (proxy.client(), proxy.client());
+    wait_until("the bulk connection is in use", DEADLINE, || {
+        heavy.send(encode(&["DEL", key]).repeat(1000));
+        heavy.read_replies(1000);
+        light.command(&["DEL", key]);
+        let conns = server.client().text(&["CLIENT", "LIST"]);
+        (conns.matches("cmd=del").count() == 2).then_some(()).ok_or(conns)
+    });
+}
+
 /// A paused write blocks its connection. So the read only gets a reply if it uses another one.
 fn check_read_passes(heavy_requests: &[u8], replies: usize) {
     let server = RedisServer::start();
     let proxy = KeywayProxy::options().workers(1).over([&server]).start();
     let (mut light, mut heavy) = (proxy.client(), proxy.client());
     assert_eq!(light.text(&["SET", "light", "1"]), "+OK\r\n");
-    // The first pipeline may arrive in pieces, of which the first one is light.
-    heavy.send(heavy_requests);
-    heavy.read_replies(replies);
+    wait_until("the heavy client has another connection", DEADLINE, || {
+        heavy.send(heavy_requests);
+        heavy.read_replies(replies);
+        let conns = server.client().text(&["CLIENT", "LIST"]);
+        (conns.matches("cmd=set").count() == 2).then_some(()).ok_or(conns)
+    });
 
     assert_eq!(server.client().text(&["CLIENT", "PAUSE", "600000", "WRITE"]), "+OK\r\n");
     heavy.send(heavy_requests);
@@ -53,6 +68,7 @@ fn a_light_request_does_not_wait_behind_a_large_value() {
 fn requests_keep_their_order_while_their_session_changes_its_connection() {
     let groups = TwoGroups::with(KeywayProxy::options().workers(1));
     let increment = encode(&["INCR", &Group::One.key("count")]);
+    open_bulk_conns(&groups.proxy, &groups.one, &Group::One.key("other"));
     let mut client = groups.client();
     let mut count = 0;
     for _ in 0..30 {
@@ -76,6 +92,7 @@ fn a_session_that_cannot_change_its_connection_still_reads_its_whole_window() {
     let increment = encode(&["INCR", &Group::One.key("count")]);
     let (mut client, mut operator) = (groups.client(), groups.client());
     assert_eq!(client.text(&["INCR", &Group::One.key("count")]), ":1\r\n");
+    open_bulk_conns(&groups.proxy, &groups.one, &Group::One.key("other"));
     let mut wait_taken = |requests: usize| {
         wait_until("the proxy has taken the requests", DEADLINE, || {
             let stats = operator.text(&["INFO", "commandstats"]);
@@ -194,6 +211,24 @@ fn a_server_at_maxclients_is_known_not_to_have_got_the_command() {
     let error = String::from_utf8(block(&proxy).read_reply()).unwrap();
     assert!(error.contains("the request was not sent"), "{error}");
     assert_eq!(other.text(&["GET", "key"]), "$-1\r\n");
+}
+
+#[test]
+fn deep_pipelines_use_the_shared_connection_if_the_server_accepts_no_other() {
+    let server = RedisServer::start();
+    let proxy = KeywayProxy::options().workers(1).allow_log("backend").over([&server]).start();
+    let mut client = proxy.client();
+    assert_eq!(client.text(&["GET", "key"]), "$-1\r\n");
+    let mut operator = server.client();
+    assert_eq!(operator.text(&["CONFIG", "SET", "maxclients", "1"]), "+OK\r\n");
+    wait_until("the server has refused some connections", DEADLINE, || {
+        client.send(encode(&["SET", "key", "1"]).repeat(1000));
+        assert!(client.read_replies(1000) == b"+OK\r\n".repeat(1000));
+        assert_eq!(client.text(&["SET", "key", &"x".repeat(MB)]), "+OK\r\n");
+        let stats = operator.text(&["INFO", "stats"]);
+        let refused = stats.lines().find_map(|line| line.strip_prefix("rejected_connections:"));
+        (refused.unwrap().parse::<u32>().unwrap() >= 6).then_some(()).ok_or(())
+    });
 }
 
 #[test]
