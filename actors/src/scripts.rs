@@ -73,7 +73,8 @@ struct Scripts {
 /// Which servers have which scripts, from the view of one worker.
 #[derive(Debug, Default)]
 pub(crate) struct LoadedScripts {
-    loaded: RefCell<HashSet<(BackendId, ScriptDigest)>>,
+    /// With the index of the connection. A script counts from the moment at which it is sent, and other connections can overtake it.
+    loaded: RefCell<HashSet<(BackendId, usize, ScriptDigest)>>,
     /// The generation of the store to which `loaded` belongs.
     generation: Cell<u64>,
     noted_ms: Cell<u64>,
@@ -233,13 +234,20 @@ impl LoadedScripts {
         &self,
         store: &ScriptStore,
         server: Option<BackendId>,
+        conn_index: usize,
         digest: &[u8],
     ) -> Known {
-        let known = server.and_then(|server| self.try_check(store, server, digest));
+        let known = server.and_then(|server| self.try_check(store, server, conn_index, digest));
         known.unwrap_or(Known::Nothing)
     }
 
-    fn try_check(&self, store: &ScriptStore, server: BackendId, digest: &[u8]) -> Option<Known> {
+    fn try_check(
+        &self,
+        store: &ScriptStore,
+        server: BackendId,
+        conn_index: usize,
+        digest: &[u8],
+    ) -> Option<Known> {
         if store.is_empty() {
             return None;
         }
@@ -250,17 +258,17 @@ impl LoadedScripts {
             loaded.clear();
         }
         // The usual case needs no lock.
-        if loaded.contains(&(server, digest)) {
+        if loaded.contains(&(server, conn_index, digest)) {
             return Some(Known::Loaded(digest));
         }
         let script = store.get(digest)?;
-        loaded.insert((server, digest));
+        loaded.insert((server, conn_index, digest));
         Some(Known::Missing(script))
     }
 
     /// A connection to the server was lost.
     pub(crate) fn forget(&self, server: BackendId) {
-        self.loaded.borrow_mut().retain(|(known, _)| *known != server);
+        self.loaded.borrow_mut().retain(|(known, ..)| *known != server);
     }
 
     /// The server has replied NOSCRIPT: its scripts may have been removed.
@@ -340,11 +348,13 @@ mod tests {
         owners.set(addrs.iter().map(Some), &names);
         let is_sent = |slot| {
             let owner = owners.of(SlotId::new(slot).unwrap());
-            matches!(scripts.check(&store, owner, DIGEST), Known::Missing(_))
+            matches!(scripts.check(&store, owner, 0, DIGEST), Known::Missing(_))
         };
         assert!(!is_sent(0), "the proxy does not have the script");
         store.insert(ScriptDigest::parse(DIGEST).unwrap(), b"return 1");
         assert_eq!([0, 1, 2, 2].map(is_sent), [true, false, true, false]);
+        let on_other_conn = scripts.check(&store, Some(names.id_of(&addrs[0])), 2, DIGEST);
+        assert!(matches!(on_other_conn, Known::Missing(_)));
         scripts.forget(names.id_of(&addrs[0]));
         assert_eq!([2, 1, 0].map(is_sent), [false, true, false]);
         scripts.note_missing(names.id_of(&addrs[2]), NOTE_PERIOD_MS);

@@ -316,7 +316,13 @@ fn load_scripts(conn: &mut BackendConnActor, batch: &ForwardBatch) {
     for request in &batch.requests {
         let known = worker.with_args(request.bytes(&batch.data, &batch.parts), |args| {
             worker.commands.lookup(args.get(0)?).filter(|it| it.policy() == Policy::EvalSha)?;
-            Some(worker.servers.scripts.check(&worker.shared.scripts, Some(conn.id), args.get(1)?))
+            let conn_index = conn.status.target.mode.conn_index(batch.class());
+            Some(worker.servers.scripts.check(
+                &worker.shared.scripts,
+                Some(conn.id),
+                conn_index,
+                args.get(1)?,
+            ))
         });
         if let Some(Known::Missing(script)) = known.flatten() {
             conn.send_own(&load_request(&script), worker.clock.now_ms());

@@ -61,17 +61,19 @@ pub(in crate::session) fn prepare(
     let digest = args.get(1).unwrap_or_default();
     let (worker, slot) = (&session.worker, evalsha.slot);
     let owner = worker.servers.slot_owners.of(slot);
-    let script = match worker.servers.scripts.check(&worker.shared.scripts, owner, digest) {
-        Known::Nothing => return,
-        Known::Loaded(digest) => {
-            let start = evalsha.start as usize;
-            let frame = batch.data.slice(start..start + evalsha.len as usize);
-            let sent = Sent { ticket: evalsha.ticket, slot, frame, digest };
-            session.stages.sent_script = Some(Box::new(sent));
-            return;
-        }
-        Known::Missing(script) => script,
-    };
+    let conn_index = session.client.mode().conn_index(evalsha.reply.class());
+    let script =
+        match worker.servers.scripts.check(&worker.shared.scripts, owner, conn_index, digest) {
+            Known::Nothing => return,
+            Known::Loaded(digest) => {
+                let start = evalsha.start as usize;
+                let frame = batch.data.slice(start..start + evalsha.len as usize);
+                let sent = Sent { ticket: evalsha.ticket, slot, frame, digest };
+                session.stages.sent_script = Some(Box::new(sent));
+                return;
+            }
+            Known::Missing(script) => script,
+        };
     // ORDER: earlier requests are sent first.
     session.route(batch);
     let load = load_request(&script);
