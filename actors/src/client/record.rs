@@ -154,6 +154,8 @@ pub(crate) struct ClientRecord {
     pub(crate) progress_ms: Cell<u64>,
     /// Whether a command runs alone. It has time limits of its own.
     pub(crate) runs_alone: Cell<bool>,
+    /// Whether that is a blocking command which has got its connection to a server.
+    pub(crate) is_blocked: Cell<bool>,
     /// The bytes of replies that wait for the client to read.
     pub(crate) unsent_bytes: Cell<usize>,
     /// The bytes of its requests and replies in the proxy, as last reported to the buffer gauge.
@@ -202,6 +204,7 @@ impl ClientRecord {
             request_bytes: Cell::default(),
             progress_ms: Cell::new(now_ms),
             runs_alone: Cell::default(),
+            is_blocked: Cell::default(),
             unsent_bytes: Cell::default(),
             held_bytes: Cell::default(),
             memory_rank: Cell::default(),

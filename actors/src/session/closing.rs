@@ -47,8 +47,16 @@ pub(super) fn close_later(session: &mut SessionActor, reason: CloseReason) -> bo
     true
 }
 
-/// Closes a client at once because a new one needs its place. It only has a blocking command if it has left.
+/// Closes a client because a new one needs its place.
 pub(super) fn give_place(session: &mut SessionActor, ctx: &mut Context<SessionActor>) {
+    let record = &session.client.record;
+    // Its command may have reached a server since the supervisor has looked.
+    if record.is_blocked.get()
+        && !record.has_left.get()
+        && close_later(session, CloseReason::Displaced)
+    {
+        return;
+    }
     // INVARIANT R-8 decides about the requests of a client that has left. A client without replies repeats none.
     if !session.client.record.has_left.get() && !session.window.is_muted() {
         session.client.replies.give_up();

@@ -77,6 +77,7 @@ fn take(
                 reply = failures::check_error(session, ticket, reply);
             }
             if session.client.record.runs_alone.replace(false) {
+                session.client.record.is_blocked.set(false);
                 session.pushes.hold(false);
                 session.cancellable = None;
                 let now_ms = session.worker.clock.now_ms();

@@ -1,7 +1,7 @@
 //! Finds the clients of a worker that give their places to new ones at the limit: see `worker/places.rs`.
 //!
 //! These are the clients that have left before their replies arrived. If there are none, they are the clients that have waited longest
-//! for a server, as far as waiting clients have more than their share. A client in a blocking command waits for no server.
+//! for a server, as far as waiting clients have more than their share. A blocked client only waits for its server until it has a connection.
 //!
 //! Bounds: one pass over the clients per tick, and only while places are scarce.
 
@@ -42,7 +42,7 @@ impl ClientRecord {
     }
 
     fn waits_for_server(&self, now_ms: u64) -> bool {
-        !self.runs_alone.get() && self.has_waited(WAITING_MS_MIN, now_ms)
+        !self.is_blocked.get() && !self.is_replica.get() && self.has_waited(WAITING_MS_MIN, now_ms)
     }
 }
 

@@ -18,9 +18,9 @@ fn counted(first: usize, last: usize) -> Vec<u8> {
     (first..=last).flat_map(|number| format!(":{number}\r\n").into_bytes()).collect()
 }
 
-/// Waits until a server that pauses its writes has blocked so many connections.
+/// Waits until a server has blocked so many connections.
 fn wait_blocked(server: &RedisServer, conns: &str) {
-    wait_until("the server has blocked the writes", DEADLINE, || {
+    wait_until("the server has blocked the requests", DEADLINE, || {
         let blocked = server.info("clients", "blocked_clients");
         (blocked.as_deref() == Some(conns)).then_some(()).ok_or(blocked)
     });
@@ -144,14 +144,25 @@ fn check_new_clients_get_in(
 
 #[test]
 fn clients_that_wait_for_a_stalled_server_keep_only_a_share_of_the_places() {
-    let options = KeywayProxy::options().config("proxy_max_clients = 40").allow_log(DISPLACED);
+    let options = KeywayProxy::options()
+        .without_timeouts()
+        .config("proxy_max_clients = 40")
+        .allow_log(DISPLACED);
     let mut groups = TwoGroups::with(options.workers(1));
     let (stalled, healthy) = (Group::One.key("key"), Group::Two.key("key"));
     let mut blocked = groups.client();
     blocked.send(encode(&["BLPOP", &Group::Two.key("queue"), "0"]));
+    wait_blocked(&groups.two, "1");
     groups.one.freeze();
     let mut waiting = Vec::from_iter((0..39).map(|_| groups.client()));
-    waiting.iter_mut().for_each(|client| client.send(encode(&["GET", &stalled])));
+    let requests = [
+        encode(&["GET", &stalled]),
+        encode(&["WATCH", &stalled]),
+        encode(&["BLPOP", &stalled, "1"]),
+    ];
+    for (client, request) in waiting.iter_mut().zip(requests.iter().cycle()) {
+        client.send(request);
+    }
 
     let connect = || {
         let mut client = groups.client();

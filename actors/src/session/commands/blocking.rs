@@ -30,6 +30,7 @@ use super::transaction::converted;
 use super::{Call, OnDisconnect};
 use crate::backend_conn::gate::Unconfirmed;
 use crate::client::blocked_clients::{Blocked, Unblock};
+use crate::client::record::ClientRecord;
 use crate::message::client_error::RequestFailure;
 use crate::servers::{DedicatedConn, REDIRECTED_TRIES_MAX, Recall, Servers, failed};
 use crate::session::interruption::{Cause, Interruption};
@@ -45,6 +46,7 @@ struct Blocking {
     servers: Servers,
     request: Request,
     blocked: Blocked,
+    client: Rc<ClientRecord>,
     interruption: Rc<Interruption>,
     is_repeated: bool,
     /// The refusals since the command has last waited on a server.
@@ -73,6 +75,7 @@ pub(super) fn block(call: &mut Call<'_>) {
         servers: call.servers(),
         request,
         blocked: call.worker.shared.blocked_clients.add(call.client.record.id),
+        client: Rc::clone(&call.client.record),
         interruption: Rc::clone(call.client.blocking.insert(Rc::default())),
         is_repeated: false,
         refusals: 0,
@@ -96,6 +99,7 @@ impl Blocking {
     async fn run(&mut self) -> Result<Option<Bytes>, RequestFailure> {
         while let Some(mut conn) = self.connect().await? {
             conn.admit(self.request.is_write)?;
+            self.client.is_blocked.set(true);
             let started = Instant::now();
             let attempted = self.attempt(&mut conn).await;
             if matches!(attempted, Err(RequestFailure::BackendLost)) && conn.has_successor() {
