@@ -28,7 +28,7 @@ pub(crate) fn detached(data: &Bytes, range: Range<usize>) -> Bytes {
     }
 }
 
-/// The most bytes of a heavy client that are read or written before the light clients of the worker continue (INVARIANT N-1).
+/// The most bytes of a heavy client that are read or written before the light clients of the worker continue (INVARIANT Z-1).
 pub(crate) const TURN_BYTES_MAX: usize = 64 * 1024;
 
 /// A value up to this size is not worth several turns.

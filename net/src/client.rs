@@ -85,7 +85,8 @@ impl ClientError {
     /// Whether the server has refused the connection because of its `maxclients`.
     #[must_use]
     pub fn is_server_full(&self) -> bool {
-        matches!(self, Self::Refused { reply, .. } if reply.starts_with("ERR max number of clients"))
+        let Self::Refused { reply, .. } = self else { return false };
+        reply.starts_with("ERR max number of clients")
     }
 
     /// Whether the server refuses the credentials, or requires a password and received none.

@@ -13,7 +13,7 @@ use crate::message::request::ForwardBatch;
 /// waits at most for this many bytes: 34 ms on a network of 1 Gbit/s.
 const MEDIUM_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The same on the other connections. It saturates a network of 10 Gbit/s with a round trip
+/// Like [`MEDIUM_BYTES_MAX`], for the other connections. It saturates a network of 10 Gbit/s with a round trip
 /// of 6 ms.
 const LARGE_BYTES_MAX: usize = 8 * 1024 * 1024;
 

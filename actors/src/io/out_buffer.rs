@@ -195,7 +195,7 @@ impl OutBuffer {
         (sent + written, flushed)
     }
 
-    /// The same, but it only writes [`TURN_BYTES_MAX`] of a large piece, and then lets the other tasks of the worker continue.
+    /// Like [`Self::poll_send`], but it only writes [`TURN_BYTES_MAX`] of a large piece, and then lets the other tasks of the worker continue.
     pub(crate) fn poll_send_in_turns(
         &mut self,
         cx: &mut Context<'_>,

@@ -54,7 +54,7 @@ impl ExpectedReply {
         }
     }
 
-    /// The same size in the class `Large` or `Bulk`, for a session that has left the shared connection. Large replies keep their class.
+    /// This estimate in the class `Large` or `Bulk`, for a session that has left the shared connection. Large replies keep their class.
     pub(crate) fn moved_to(self, class: ReplyClass) -> Self {
         match self.class() {
             ReplyClass::Large => self,

@@ -122,7 +122,7 @@ impl<S> Parking<S> {
         Ok(())
     }
 
-    /// The same beyond the limits, which the requests for one lost primary may have reached (INVARIANT N-2).
+    /// Like [`Self::park`], but beyond the limits, which the requests for one lost primary may have reached (INVARIANT Z-2).
     pub(super) fn park_in_reserve(
         &mut self,
         session: usize,

@@ -90,7 +90,9 @@ impl DedicatedConn {
             // The handshake with a server that hangs must not delay its failover.
             None => tokio::select! {
                 biased;
-                conn = open_conn(&worker, &key.0, key.1, limit) => check_descriptor(&worker, &key.0, conn?)?,
+                conn = open_conn(&worker, &key.0, key.1, limit) => {
+                    check_descriptor(&worker, &key.0, conn?)?
+                }
                 _ = reservation.recalled(Recall::Drop) => return Err(RequestFailure::BackendDown),
             },
         };
@@ -416,7 +418,7 @@ fn is_of_replica(reply: &[u8]) -> bool {
         || memchr::memmem::find(reply, b"\n-READONLY ").is_some()
 }
 
-/// Closes a new connection if its file is among the last ones. Those are reserved for the shared connections and the admin API (INVARIANT N-2).
+/// Closes a new connection if its file is among the last ones. Those are reserved for the shared connections and the admin API (INVARIANT Z-2).
 fn check_descriptor(
     worker: &Worker,
     addr: &BackendAddr,
@@ -426,7 +428,8 @@ fn check_descriptor(
     if !conn.client.descriptor().is_some_and(is_reserved) {
         return Ok(conn);
     }
-    let cause = "the proxy has no open file left for a blocking command or a transaction: raise its limit of open files";
+    let cause = "the proxy has no open file left for a blocking command or a transaction: \
+                 raise its limit of open files";
     if let Some(failures) = worker.servers.idle_conns.record_failure(addr) {
         slog::warn!(worker.log, "cannot open a connection for one client";
             "backend" => %addr, "error" => cause, "failures" => failures);

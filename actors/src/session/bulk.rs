@@ -1,4 +1,4 @@
-//! Keeps the backlog of a deep pipeline away from the light requests of other clients (INVARIANT N-1).
+//! Keeps the backlog of a deep pipeline away from the light requests of other clients (INVARIANT Z-1).
 //!
 //! A server answers the requests of one connection in order, but turns to its other connections after every 16 KB. So a session
 //! that exceeds a small window on the shared connection changes to the bulk connection:

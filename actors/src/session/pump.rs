@@ -231,7 +231,7 @@ impl SessionActor {
         Ok(())
     }
 
-    /// Whether this client is heavy, and the worker has light ones. It then reads only once per turn, and little (INVARIANT N-1).
+    /// Whether this client is heavy, and the worker has light ones. It then reads only once per turn, and little (INVARIANT Z-1).
     #[inline]
     fn must_make_way(&self) -> bool {
         (self.bulk.is_some() || self.input.missing > UNDIVIDED_BYTES_MAX)
@@ -254,7 +254,7 @@ impl SessionActor {
         Err(reason)
     }
 
-    /// Notices if a client gives up its requests, although the session takes no further ones now (INVARIANT R-8, N-2).
+    /// Notices if a client gives up its requests, although the session takes no further ones now (INVARIANT R-8, Z-2).
     fn watch_held_client(&mut self, cx: &mut TaskContext<'_>) {
         let has_waited =
             self.client.record.has_waited(WATCHED_AFTER_MS, self.worker.clock.now_ms());

@@ -98,7 +98,8 @@ impl Handler<FreePlace> for SupervisorActor {
             self.close(client, CloseReason::Displaced);
             self.worker.counters.limit_closes_total.add(1);
             if let Some(closed) = self.offer.closes.occurred(Instant::now()) {
-                warn!(self.worker.log, "clients that wait for a slow server are closed, because new clients need their places";
+                warn!(self.worker.log, "clients that wait for a slow server are closed, \
+                    because new clients need their places";
                     "clients" => closed, "limit" => self.worker.settings.config.proxy_max_clients);
             }
             return;

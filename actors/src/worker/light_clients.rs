@@ -1,4 +1,4 @@
-//! Whether heavy clients have to make way for light ones (INVARIANT N-1). Without light clients, that would only cost them time.
+//! Whether heavy clients have to make way for light ones (INVARIANT Z-1). Without light clients, that would only cost them time.
 
 use super::Worker;
 

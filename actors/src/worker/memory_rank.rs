@@ -1,4 +1,4 @@
-//! The order in which clients are closed at the memory limit (INVARIANT N-3).
+//! The order in which clients are closed at the memory limit (INVARIANT Z-3).
 //!
 //! Pure.
 

@@ -1,4 +1,4 @@
-//! The places of clients, which `proxy_max_clients` and the limit of open files bound (INVARIANT N-2).
+//! The places of clients, which `proxy_max_clients` and the limit of open files bound (INVARIANT Z-2).
 //!
 //! Clients that wait for one stalled server could take all places, and so lock out the clients of all others. Therefore each worker
 //! *offers* the places of such clients (`supervisor/places.rs`), and at the limit the listener claims one for each new client.
@@ -6,7 +6,7 @@
 use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicI32, AtomicUsize, Ordering};
 
-/// See the module.
+/// The limits for new clients, and the places that the workers offer.
 #[derive(Debug)]
 pub(crate) struct Places {
     clients_max: usize,
@@ -71,7 +71,7 @@ impl Places {
         }
     }
 
-    /// Claims an offered place, if possible that of a client that has left (INVARIANT N-3). Returns the worker that has to free it.
+    /// Claims an offered place, if possible that of a client that has left (INVARIANT Z-3). Returns the worker that has to free it.
     pub(crate) fn claim(&self) -> Option<usize> {
         let take_one = |count: &AtomicUsize| {
             count

@@ -1,4 +1,4 @@
-//! No client and no server can hurt the others (N-1 to N-3). `bench --neighbours` measures the latencies.
+//! No client and no server can hurt the others (Z-1 to Z-3). `bench --neighbours` measures the latencies.
 
 use std::collections::VecDeque;
 use std::time::Duration;

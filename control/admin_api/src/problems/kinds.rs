@@ -167,8 +167,10 @@ kinds! {
              `repl-diskless-sync-max-replicas 0` on all servers of the group.";
         LowClientMemory = "low_client_memory",
             "The `maxmemory-clients` of a primary is below the size of the largest possible value.",
-            "Nothing yet. One large reply closes a connection that many clients share, and their writes in flight fail.",
-            "Set `maxmemory-clients` to 0, or to 512mb or more. A proxy reads all replies at once, and has its own limit.";
+            "Nothing yet. One large reply closes a connection that many clients share, and \
+             their writes in flight fail.",
+            "Set `maxmemory-clients` to 0, or to 512mb or more. A proxy reads all replies at \
+             once, and has its own limit.";
         OldSnapshot = "old_snapshot",
             "A primary without persistence writes a snapshot file for each backup, move and new replica.",
             "Nothing yet. After a restart it loads that file, so deleted keys and old values return.",

@@ -93,7 +93,8 @@ impl LastAnswer {
 
     /// Whether the server has closed a new connection before its TLS handshake.
     pub(crate) fn may_be_full(&self) -> bool {
-        matches!(&self.observed.answer, Err(Unanswered::Error(text)) if text.starts_with(net::tls::MAY_BE_FULL))
+        let Err(Unanswered::Error(text)) = &self.observed.answer else { return false };
+        text.starts_with(net::tls::MAY_BE_FULL)
     }
 
     /// For how long a server without an answer has been silent at a time.
