@@ -44,6 +44,12 @@ const QUICK_CRASH: &str = "\
 crash-memcheck-enabled no
 ";
 
+/// For `server.conf`. Three proxies have up to 10,000 clients each.
+const MANY_CLIENTS: &str = "\
+# Each client of a proxy may need a connection of its own, for a blocking command or a transaction.
+maxclients 60000
+";
+
 /// The folder for the load balancer. No host can have this name.
 pub(super) const BALANCER_FOLDER: &str = "load_balancer";
 
@@ -203,6 +209,7 @@ fn of_machine(
     };
     if site.has_failover_settings() {
         server_settings += QUICK_CRASH;
+        server_settings += MANY_CLIENTS;
         if !site.is_cache {
             settings += PATIENT_FAILOVER;
         }
