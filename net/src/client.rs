@@ -9,7 +9,6 @@
 //! Bounds: a reply has at most as many bytes as the client's limit.
 
 use std::io;
-use std::os::fd::RawFd;
 use std::pin::Pin;
 use std::task::{Context, Waker};
 use std::time::Duration;
@@ -181,12 +180,6 @@ impl RedisClient {
     pub async fn info(&mut self, section: &str) -> Result<String, ClientError> {
         let reply = self.execute(&[b"INFO", section.as_bytes()]).await?;
         Ok(String::from_utf8_lossy(reply.as_bytes().unwrap_or_default()).into_owned())
-    }
-
-    /// The number of its open file. `None` in a simulation.
-    #[must_use]
-    pub fn descriptor(&self) -> Option<RawFd> {
-        self.io.descriptor()
     }
 
     /// Sends encoded requests. The caller reads one reply for each.

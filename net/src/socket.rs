@@ -5,7 +5,7 @@
 //! way without it.
 
 use std::io::{self, IoSlice};
-use std::os::fd::{AsFd, AsRawFd as _, OwnedFd, RawFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -56,16 +56,6 @@ impl Socket {
             #[cfg(any(test, feature = "sim"))]
             Stream::Memory(_) => None,
             Stream::Tls(_) => None,
-        }
-    }
-
-    /// The number of its open file.
-    pub(crate) fn descriptor(&self) -> Option<RawFd> {
-        match &self.0 {
-            Stream::Tcp(io) => Some(io.as_raw_fd()),
-            Stream::Tls(io) => Some(io.io.as_raw_fd()),
-            #[cfg(any(test, feature = "sim"))]
-            Stream::Memory(_) => None,
         }
     }
 

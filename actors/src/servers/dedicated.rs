@@ -87,12 +87,13 @@ impl DedicatedConn {
             .find(|conn| !demotion.is_outdated(conn.opened));
         let conn = match idle {
             Some(conn) => conn,
+            None if !worker.shared.places.has_free_descriptor() => {
+                return Err(report_lack_of_files(&worker, &key.0));
+            }
             // The handshake with a server that hangs must not delay its failover.
             None => tokio::select! {
                 biased;
-                conn = open_conn(&worker, &key.0, key.1, limit) => {
-                    check_descriptor(&worker, &key.0, conn?)?
-                }
+                conn = open_conn(&worker, &key.0, key.1, limit) => conn?,
                 _ = reservation.recalled(Recall::Drop) => return Err(RequestFailure::BackendDown),
             },
         };
@@ -418,16 +419,8 @@ fn is_of_replica(reply: &[u8]) -> bool {
         || memchr::memmem::find(reply, b"\n-READONLY ").is_some()
 }
 
-/// Closes a new connection if its file is among the last ones. Those are reserved for the shared connections and the admin API (INVARIANT Z-2).
-fn check_descriptor(
-    worker: &Worker,
-    addr: &BackendAddr,
-    conn: OpenConn,
-) -> Result<OpenConn, RequestFailure> {
-    let is_reserved = |descriptor| worker.shared.places.is_reserved(descriptor);
-    if !conn.client.descriptor().is_some_and(is_reserved) {
-        return Ok(conn);
-    }
+/// The last open files are reserved for the shared connections and the admin API (INVARIANT Z-2).
+fn report_lack_of_files(worker: &Worker, addr: &BackendAddr) -> RequestFailure {
     let cause = "the proxy has no open file left for a blocking command or a transaction: \
                  raise its limit of open files";
     if let Some(failures) = worker.servers.idle_conns.record_failure(addr) {
@@ -435,7 +428,7 @@ fn check_descriptor(
             "backend" => %addr, "error" => cause, "failures" => failures);
     }
     worker.shared.refusals.note(addr.to_string(), cause.to_owned(), worker.clock.now_ms());
-    Err(RequestFailure::BackendBusy)
+    RequestFailure::BackendBusy
 }
 
 /// Fails if the server has no room for a connection. Otherwise its refusal would seem to be the reply to a request of the client.

@@ -3,7 +3,7 @@
 //! Clients that wait for one stalled server could take all places, and so lock out the clients of all others. Therefore each worker
 //! *offers* the places of such clients (`supervisor/places.rs`), and at the limit the listener claims one for each new client.
 
-use std::os::fd::RawFd;
+use std::os::fd::{AsFd as _, AsRawFd as _, RawFd};
 use std::sync::atomic::{AtomicI32, AtomicUsize, Ordering};
 
 /// The limits for new clients, and the places that the workers offer.
@@ -42,6 +42,13 @@ impl Places {
     /// Whether a descriptor is reserved for the shared connections, the admin API and files.
     pub(crate) fn is_reserved(&self, descriptor: RawFd) -> bool {
         descriptor >= self.descriptor_end.load(Ordering::Relaxed)
+    }
+
+    /// Whether the next socket would get a descriptor that is not reserved.
+    pub(crate) fn has_free_descriptor(&self) -> bool {
+        // A duplicate of any file gets the same number.
+        let duplicate = std::io::stderr().as_fd().try_clone_to_owned();
+        duplicate.is_ok_and(|file| !self.is_reserved(file.as_raw_fd()))
     }
 
     /// Notes the descriptor of a new client. Returns whether less than a sixteenth of them is left.

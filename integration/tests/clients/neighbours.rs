@@ -203,6 +203,9 @@ fn a_worker_gets_its_job_although_other_clients_hold_all_memory() {
     assert_eq!(worker.read_reply().len(), job.len() + "$25165824\r\n\r\n".len());
 }
 
+/// The warning about an error for a blocking command.
+const ENDS_WORKERS: &str = "ends the workers of Celery and RQ";
+
 fn block(proxy: &KeywayProxy) -> RawClient {
     let mut client = proxy.client();
     client.send(encode(&["BLPOP", "queue", "0"]));
@@ -214,6 +217,7 @@ fn a_server_at_maxclients_is_known_not_to_have_got_the_command() {
     let server = RedisServer::start();
     let proxy = KeywayProxy::options()
         .allow_log("cannot open a connection for one client")
+        .allow_log(ENDS_WORKERS)
         .over([&server])
         .start();
     let mut other = proxy.client();
@@ -246,7 +250,10 @@ fn deep_pipelines_use_the_shared_connection_if_the_server_accepts_no_other() {
 fn blocked_clients_leave_open_files_for_the_admin_api() {
     let server = RedisServer::start();
     let options = KeywayProxy::options().open_files_max(256).workers(1);
-    let options = options.allow_log("too few open files").allow_log("no open file left");
+    let options = options
+        .allow_log("too few open files")
+        .allow_log("no open file left")
+        .allow_log(ENDS_WORKERS);
     let proxy = options.over([&server]).start();
     let mut clients = Vec::from_iter((0..125).map(|_| proxy.client()));
     for client in &mut clients {
