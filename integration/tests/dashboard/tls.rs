@@ -124,6 +124,7 @@ fn a_primary_at_its_maxclients_is_not_replaced() {
     assert_eq!(operator.text(&["SET", "key", "1"]), "+OK\r\n");
     replica.wait_for_writes_of(&primary);
 
+    integration::log::note_fault();
     assert_eq!(operator.text(&["CONFIG", "SET", "maxclients", "1"]), "+OK\r\n");
     operator.command(&["CLIENT", "KILL", "TYPE", "normal"]);
     scene.wait_product("the cause is shown, and no replica takes over", |product| {
