@@ -279,6 +279,12 @@ impl Shared {
         self.next_slow_id.fetch_add(1, Ordering::Relaxed)
     }
 
+    /// Whether the process has no open files left for clients.
+    #[must_use]
+    pub fn is_out_of_files(&self) -> bool {
+        self.places.is_out_of_descriptors()
+    }
+
     /// The number of connected clients.
     #[must_use]
     pub fn clients(&self) -> usize {

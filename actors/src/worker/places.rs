@@ -6,6 +6,9 @@
 use std::os::fd::{AsFd as _, AsRawFd as _, RawFd};
 use std::sync::atomic::{AtomicI32, AtomicUsize, Ordering};
 
+/// So many files can be opened and closed at any time, for example by requests to the admin API.
+const PASSING_FILES: RawFd = 8;
+
 /// The limits for new clients, and the places that the workers offer.
 #[derive(Debug)]
 pub(crate) struct Places {
@@ -46,9 +49,12 @@ impl Places {
 
     /// Whether the next socket would get a descriptor that is not reserved.
     pub(crate) fn has_free_descriptor(&self) -> bool {
-        // A duplicate of any file gets the same number.
-        let duplicate = std::io::stderr().as_fd().try_clone_to_owned();
-        duplicate.is_ok_and(|file| !self.is_reserved(file.as_raw_fd()))
+        next_descriptor().is_some_and(|next| !self.is_reserved(next))
+    }
+
+    /// Whether new clients and blocking commands fail for a lack of open files, or are about to.
+    pub(crate) fn is_out_of_descriptors(&self) -> bool {
+        next_descriptor().is_none_or(|next| self.is_reserved(next.saturating_add(PASSING_FILES)))
     }
 
     /// Notes the descriptor of a new client. Returns whether less than a sixteenth of them is left.
@@ -89,6 +95,12 @@ impl Places {
         with_left
             .or_else(|| self.offers.iter().position(|offers| take_one(&offers.of_waiting_clients)))
     }
+}
+
+/// The descriptor that the next file would get. `None` at the limit of the process.
+fn next_descriptor() -> Option<RawFd> {
+    let duplicate = std::io::stderr().as_fd().try_clone_to_owned().ok()?;
+    Some(duplicate.as_raw_fd())
 }
 
 #[cfg(test)]

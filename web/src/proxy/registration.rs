@@ -18,7 +18,6 @@ use admin_api::generation::{
     Announcement, FROM_DASHBOARD, GENERATION_HEADER, Generation, GroupsForm, Joined, KeptGroups,
     RegistrationStats,
 };
-use rustix::io::Errno;
 use slog::warn;
 use tokio::time::Instant;
 
@@ -207,8 +206,7 @@ impl Registration {
                 .refusals
                 .causes(u64::try_from(shared.started.elapsed().as_millis()).unwrap_or(u64::MAX)),
             queue_errors: shared.queue_errors.warning().map(str::to_owned),
-            is_out_of_files: std::fs::File::open("/")
-                .is_err_and(|error| Errno::from_io_error(&error) == Some(Errno::MFILE)),
+            is_out_of_files: shared.is_out_of_files(),
             disk_problem: self.disk_problem.as_ref().and_then(|problem| problem()),
         })
     }

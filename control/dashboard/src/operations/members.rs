@@ -195,7 +195,7 @@ fn reported_problems(addr: &str, stats: &Stats) -> Vec<Problem> {
         .extend(registration.disk_problem.iter().map(|text| quoted(ProblemKind::ProxyDisk, text)));
     if registration.is_out_of_files {
         let text = format!(
-            "the proxy {addr} has reached its limit of open files, and can neither connect to servers nor check them: raise the limit"
+            "the proxy {addr} has reached its limit of open files, so new connections fail: raise the limit"
         );
         problems.push(Problem::new(ProblemKind::ProxyFiles, text));
     }
