@@ -369,7 +369,7 @@ impl SessionActor {
         let requests = requests
             + self.client.transaction.bytes()
             + self.client.open_topics().map_or(0, |topics| topics.borrow().bytes());
-        let held = output + requests;
+        let held = output + self.out.written_bytes_kept() + requests;
         let reported = record.held_bytes.get();
         if held.abs_diff(reported) >= BufferGauge::STEP_BYTES {
             record.report_memory(held, &self.worker);

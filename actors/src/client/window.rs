@@ -353,6 +353,14 @@ impl ReplyWindow {
         Settled::Fine
     }
 
+    /// Keeps the pieces of the reply to a request until all have arrived, so the client gets the whole reply or an error.
+    pub(crate) fn plan_whole(&mut self, ticket: Ticket) {
+        if let Some(entry) = self.entry(ticket) {
+            let segments = Segments { leaves_whole: true, ..Segments::default() };
+            entry.state = EntryState::Segments(Box::new(segments));
+        }
+    }
+
     /// Merges the reply to a request from the replies to its parts.
     pub(crate) fn plan_merge(&mut self, ticket: Ticket, merge: Merge) {
         if let Some(entry) = self.entry(ticket) {
@@ -427,8 +435,13 @@ impl ReplyWindow {
                 self.segment_bytes += len;
             }
             EntryState::Segments(segments) => {
-                segments.add(piece, detached(data, range), stamps);
+                let leaves = is_head && piece != Piece::More && range.end <= data.len();
+                let bytes = if leaves { data.slice(range) } else { detached(data, range) };
+                segments.add(piece, bytes, stamps);
                 self.segment_bytes += len;
+                if is_head && piece != Piece::More {
+                    self.release(out);
+                }
             }
             // S-2: a second reply to a request is ignored.
             EntryState::Held { .. } | EntryState::Leaving => {

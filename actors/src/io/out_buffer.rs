@@ -52,6 +52,8 @@ const SMALL_TAILS_MAX: usize = 256;
 pub(crate) struct OutBuffer {
     segments: VecDeque<Bytes>,
     segments_len: usize,
+    /// The number of bytes that are written and cut off from the first segment. Their memory is only freed with its rest.
+    segment_written: usize,
     tail: Vec<u8>,
     /// The number of bytes of `tail` that are written; 0 unless `segments` is empty.
     tail_written: usize,
@@ -63,6 +65,11 @@ impl OutBuffer {
     /// The number of bytes to write.
     pub(crate) fn len(&self) -> usize {
         self.segments_len + self.tail.len() - self.tail_written
+    }
+
+    /// The number of bytes that are written, but share their memory with unwritten ones.
+    pub(crate) fn written_bytes_kept(&self) -> usize {
+        self.segment_written + self.tail_written
     }
 
     /// Whether all bytes are written.
@@ -119,10 +126,12 @@ impl OutBuffer {
             if count < front.len() {
                 let _ = front.split_to(count);
                 self.segments_len -= count;
+                self.segment_written += count;
                 return;
             }
             count -= front.len();
             self.segments_len -= front.len();
+            self.segment_written = 0;
             self.segments.pop_front();
         }
         self.tail_written = (self.tail_written + count).min(self.tail.len());
@@ -131,8 +140,18 @@ impl OutBuffer {
             self.tail_written = 0;
         } else if self.tail_written >= TAIL_CAPACITY_KEPT.max(self.tail.len() / 2) {
             // Otherwise a client that never reads all its replies would keep the memory of all of them.
-            self.tail.drain(..self.tail_written);
-            self.tail_written = 0;
+            self.drop_written_tail();
+        }
+    }
+
+    #[cold]
+    fn drop_written_tail(&mut self) {
+        let written = std::mem::take(&mut self.tail_written);
+        if self.tail.capacity() > EXPECTED_BYTES_MAX {
+            // A small rest of a large merged reply must not keep the whole allocation.
+            self.tail = self.tail.split_off(written);
+        } else {
+            self.tail.drain(..written);
         }
     }
 
@@ -271,7 +290,7 @@ impl OutBuffer {
         }
         let mut sealed = Bytes::from(std::mem::take(&mut self.tail));
         let _ = sealed.split_to(self.tail_written);
-        self.tail_written = 0;
+        self.segment_written += std::mem::take(&mut self.tail_written);
         self.segments_len += sealed.len();
         self.segments.push_back(sealed);
     }

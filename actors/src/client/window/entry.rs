@@ -45,9 +45,11 @@ pub(super) enum EntryState {
     Merging(Box<Merging>),
 }
 
-/// Pieces of a reply that waits for an earlier one.
+/// Pieces of a reply that waits for an earlier one, or for its own end.
 #[derive(Debug, Default)]
 pub(super) struct Segments {
+    /// No piece may leave before the last one has arrived.
+    pub(super) leaves_whole: bool,
     pub(super) pieces: Vec<Bytes>,
     pub(super) len: usize,
     pub(super) is_whole: bool,

@@ -35,6 +35,9 @@ impl ReplyWindow {
                     }
                     (ErrorCode::of(reply), *stamps)
                 }
+                EntryState::Segments(segments) if segments.leaves_whole && !segments.is_whole => {
+                    break;
+                }
                 EntryState::Segments(segments) => {
                     self.segment_bytes -= segments.len;
                     let pieces = std::mem::take(&mut segments.pieces);
@@ -46,8 +49,12 @@ impl ReplyWindow {
                         entry.state = EntryState::Leaving;
                         break;
                     }
-                    // A reply that is large enough to arrive in pieces is never an error.
-                    (None, stamps)
+                    // A reply that is large enough to arrive in several pieces is never an error.
+                    let error = match pieces.as_slice() {
+                        [whole] => ErrorCode::of(whole),
+                        _ => None,
+                    };
+                    (error, stamps)
                 }
                 EntryState::Merging(merging) => {
                     let codec = self.codec.as_ref().zip(merging.compressed);

@@ -62,6 +62,27 @@ fn waiting_replies_are_copied_up_to_the_threshold_and_shared_above_it() {
     }
 }
 
+#[test]
+fn a_reply_that_leaves_whole_waits_for_its_last_piece_and_is_not_copied() {
+    let data = Bytes::from(vec![b'x'; 2 * WAITING_COPY_BYTES_MAX]);
+    for is_lost in [false, true] {
+        let mut out = OutBuffer::default();
+        let mut window = window(10, 1000);
+        let ticket = window.enter(1, false, Tag::default());
+        window.plan_whole(ticket);
+        window.settle(ticket, 0, Piece::More, &data, 0..data.len(), &mut out);
+        assert_eq!((out.len(), window.retained_bytes()), (0, data.len()));
+        if is_lost {
+            assert_eq!(window.settle_failed(ticket, 0, "ERR lost", &mut out), Settled::Fine);
+            assert_eq!(out.tail(), b"-ERR lost\r\n");
+        } else {
+            window.settle(ticket, 0, Piece::Last, &data, 0..data.len(), &mut out);
+            assert_eq!((out.len(), out.tail().len()), (2 * data.len(), 0));
+        }
+        assert_eq!((window.len(), window.retained_bytes()), (0, 0));
+    }
+}
+
 /// Goal: the unused space of held replies is limited. Method: every second request has a reply that
 /// waits for an earlier one; then the others are answered one by one.
 #[test]

@@ -142,6 +142,25 @@ fn written_bytes_are_released_while_others_wait() {
 }
 
 #[test]
+fn the_written_part_of_a_large_reply_is_counted_until_it_is_freed() {
+    const MB: usize = 1024 * 1024;
+    let mut buffer = OutBuffer::default();
+    buffer.extend(&vec![1; 6 * MB]);
+    buffer.advance(2 * MB);
+    assert_eq!((buffer.len(), buffer.written_bytes_kept()), (4 * MB, 2 * MB));
+    buffer.advance(3 * MB);
+    assert_eq!((buffer.len(), buffer.written_bytes_kept(), buffer.tail.capacity()), (MB, 0, MB));
+
+    buffer.advance(1000);
+    buffer.push(&Bytes::from(vec![2; 6 * MB]));
+    assert_eq!(buffer.written_bytes_kept(), 1000, "the sealed tail keeps its beginning");
+    buffer.advance(6 * MB - 1000);
+    assert_eq!((buffer.len(), buffer.written_bytes_kept()), (MB, 5 * MB));
+    buffer.advance(MB);
+    assert_eq!((buffer.len(), buffer.written_bytes_kept()), (0, 0));
+}
+
+#[test]
 fn bytes_that_wait_for_a_full_socket_do_not_keep_their_read_buffer() {
     let mut buffer = OutBuffer::default();
     let mut cx = Context::from_waker(std::task::Waker::noop());

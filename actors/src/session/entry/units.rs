@@ -10,7 +10,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use command::{Access, Command, FanOutRequest, Merge};
+use command::{Access, Command, FanOutRequest};
 use routing::SlotId;
 use smallvec::SmallVec;
 
@@ -92,7 +92,7 @@ pub(super) fn send(session: &mut SessionActor, request: &mut Request<'_>, plan: 
     );
     if plan.may_be_large {
         // The client gets the whole reply or an error, also if the connection is lost within it.
-        session.window.plan_merge(ticket, Merge::of_one());
+        session.window.plan_whole(ticket);
     }
     // ORDER: earlier requests are sent first.
     session.route(request.batch);
