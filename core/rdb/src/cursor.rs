@@ -117,16 +117,21 @@ impl<'a> RdbCursor<'a> {
     }
 
     fn skip_tagged_values(&mut self) -> Result<(), RdbError> {
-        loop {
-            match self.length()? {
-                0 => return Ok(()),
-                1 | 2 => drop(self.length()?),
-                3 => drop(self.bytes(4)?),
-                4 => drop(self.bytes(8)?),
-                5 => drop(self.string()?),
-                _ => return Err(RdbError::Invalid("the data of a module has an unknown tag")),
-            }
+        while !self.skip_tagged_value()? {}
+        Ok(())
+    }
+
+    /// Skips one value of a module. Returns whether that was the tag for their end.
+    pub(crate) fn skip_tagged_value(&mut self) -> Result<bool, RdbError> {
+        match self.length()? {
+            0 => return Ok(true),
+            1 | 2 => drop(self.length()?),
+            3 => drop(self.bytes(4)?),
+            4 => drop(self.bytes(8)?),
+            5 => drop(self.string()?),
+            _ => return Err(RdbError::Invalid("the data of a module has an unknown tag")),
         }
+        Ok(false)
     }
 
     /// The bytes from an earlier position to this one.

@@ -37,8 +37,11 @@ pub use snapshot::{Extras, SnapshotReader, module_type, read_payload, type_name}
 pub use stream::StreamId;
 pub use sync::{SnapshotLimit, preamble_len};
 
-/// The limit for an element, and for a value that cannot be split.
+/// The limit for an element.
 pub const ELEMENT_BYTES_MAX: usize = 1 << 30;
+
+/// The limit for a value that cannot be split. It is lower, so that the error can name the key. Larger ones can be skipped.
+pub const INDIVISIBLE_BYTES_MAX: u64 = 1000 << 20;
 
 /// A value above this size is split into its elements. A server restores a smaller one in a few milliseconds.
 pub const SPLIT_BYTES: u64 = 256 << 10;
@@ -63,6 +66,12 @@ pub enum RdbError {
     /// An element is larger than [`ELEMENT_BYTES_MAX`].
     #[error("it has an element of more than {ELEMENT_BYTES_MAX} bytes")]
     TooLarge,
+    /// A value of a module or an array is larger than [`INDIVISIBLE_BYTES_MAX`].
+    #[error("its value cannot be split, and has more than {} MB", INDIVISIBLE_BYTES_MAX >> 20)]
+    Indivisible {
+        /// The key.
+        key: Vec<u8>,
+    },
     /// The destination of a key cannot store its value.
     #[error("the target does not support {feature}")]
     Unsupported {
@@ -146,6 +155,24 @@ pub enum ValuePart<'a> {
     },
 }
 
+impl ValuePart<'_> {
+    /// The length of its longest string. A server only accepts strings up to its `proto-max-bulk-len`.
+    #[must_use]
+    pub fn longest_string(&self) -> usize {
+        match self {
+            Self::Payload(bytes)
+            | Self::Text { bytes, .. }
+            | Self::Item(bytes)
+            | Self::Member(bytes)
+            | Self::Scored { member: bytes, .. }
+            | Self::StreamEnd { groups: bytes, .. } => bytes.len(),
+            Self::Field { name, value, .. } => name.len().max(value.len()),
+            Self::Entry { fields, .. } => fields.iter().map(|field| field.len()).max().unwrap_or(0),
+            Self::StreamStart | Self::End { .. } => 0,
+        }
+    }
+}
+
 /// Receives keys.
 pub trait Visitor {
     /// The format of the server that receives this key. `None` skips it.
@@ -167,6 +194,11 @@ pub trait Visitor {
 
     /// Whether it takes the keys of a snapshot without the data that modules have attached to them.
     fn may_lose_metadata(&self) -> bool {
+        false
+    }
+
+    /// Whether it receives each value that can be split element by element, even if it is small.
+    fn needs_elements(&self) -> bool {
         false
     }
 

@@ -13,7 +13,10 @@ use crc::{Digest, Table};
 use crate::cursor::RdbCursor;
 use crate::format::{CHECKSUM, Encoding};
 use crate::value::{PartSink, ValueReader, unsupported};
-use crate::{ELEMENT_BYTES_MAX, KeyHeader, RdbError, RdbFormat, SPLIT_BYTES, ValuePart, Visitor};
+use crate::{
+    ELEMENT_BYTES_MAX, INDIVISIBLE_BYTES_MAX, KeyHeader, RdbError, RdbFormat, SPLIT_BYTES,
+    ValuePart, Visitor,
+};
 
 /// An incomplete element above this size is only read again when the input has grown by half.
 const RETRIED_BYTES_MAX: usize = 1 << 20;
@@ -50,6 +53,8 @@ pub struct Extras {
     pub is_aof_base: bool,
     /// A module has written data that belongs to no key.
     pub has_module_data: bool,
+    /// A key has the type of a module.
+    pub has_module_values: bool,
     /// The keys to which modules have attached data. It is skipped, if the visitor permits that.
     pub keys_with_metadata: u64,
     /// A node of a cluster was receiving slots, whose keys may be incomplete or outdated.
@@ -140,6 +145,12 @@ impl SnapshotReader {
         self.parser.stream_database
     }
 
+    /// The format in its header, once that is read.
+    #[must_use]
+    pub fn format(&self) -> RdbFormat {
+        self.parser.format
+    }
+
     /// Those of the input so far.
     #[must_use]
     pub fn extras(&self) -> Extras {
@@ -221,7 +232,7 @@ impl SnapshotParser {
     ) -> Result<(), RdbError> {
         while !matches!(self.step, SnapshotStep::Checksum) {
             match self.take_step(cursor, visitor) {
-                Err(error @ RdbError::Unsupported { .. })
+                Err(error @ (RdbError::Unsupported { .. } | RdbError::Indivisible { .. }))
                     if visitor.gives_up(&self.key, &error) =>
                 {
                     let reader = match self.step {
@@ -318,6 +329,7 @@ impl SnapshotParser {
             number => {
                 let reader = ValueReader::new(self.format.encoding(number)?);
                 let name = cursor.string()?.text()?;
+                self.extras.has_module_values |= reader.encoding == Encoding::Module;
                 let Some(destination) = visitor.destination(self.key.database, &name) else {
                     return Ok(SnapshotStep::Value { reader, destination: None });
                 };
@@ -343,16 +355,22 @@ impl SnapshotParser {
         let is_known = destination.encoding(number) == Ok(encoding);
         match encoding.indivisible_type() {
             Some(feature) if !is_known => return Err(unsupported(&self.key.name, feature)),
-            None if !is_known || encoding == Encoding::Text => return Ok(in_elements),
+            None if !is_known || encoding == Encoding::Text || visitor.needs_elements() => {
+                return Ok(in_elements);
+            }
             None if encoding.has_field_deadlines() && visitor.needs_field_deadlines() => {
                 return Ok(in_elements);
             }
             _ => {}
         }
         let mut end = *cursor;
+        let is_divisible = encoding.indivisible_type().is_none();
         while !reader.is_over() {
-            if reader.bytes > SPLIT_BYTES {
+            if is_divisible && reader.bytes > SPLIT_BYTES {
                 return Ok(in_elements);
+            }
+            if reader.bytes > INDIVISIBLE_BYTES_MAX {
+                return Err(RdbError::Indivisible { key: self.key.name.clone() });
             }
             reader.read(&mut end, None)?;
         }

@@ -35,6 +35,10 @@ enum ValueStep {
     Start,
     /// So many elements or nodes follow.
     Elements(u64),
+    /// The tagged values of a module follow, up to the tag for their end.
+    ModuleValues,
+    /// So many elements of an array follow.
+    ArrayElements(u64),
     /// The rest of a string of this length follows.
     Text(u64),
     /// The same in so many compressed bytes.
@@ -79,6 +83,17 @@ impl ValueReader {
                 next.bytes += ELEMENT_OVERHEAD_BYTES;
                 next.element(&mut at, sink).map(|()| ValueStep::Elements(left - 1))?
             }
+            ValueStep::ModuleValues => {
+                let is_last = at.skip_tagged_value()?;
+                next.bytes += at.since(*cursor).len() as u64;
+                if is_last { ValueStep::Over } else { self.step }
+            }
+            ValueStep::ArrayElements(0) | ValueStep::Over => ValueStep::Over,
+            ValueStep::ArrayElements(left) => {
+                skip_array_element(&mut at)?;
+                next.bytes += at.since(*cursor).len() as u64;
+                ValueStep::ArrayElements(left - 1)
+            }
             ValueStep::Text(len) => {
                 let bytes = at.bytes((len - self.bytes).min(PIECE_BYTES as u64))?;
                 next.bytes += bytes.len() as u64;
@@ -90,7 +105,6 @@ impl ValueReader {
             ValueStep::Compressed { len, stored_left } => {
                 next.expand(&mut at, len, stored_left, sink.ok_or(lzf::DAMAGED)?)?
             }
-            ValueStep::Over => ValueStep::Over,
         };
         (*self, *cursor) = (next, at);
         Ok(())
@@ -101,11 +115,19 @@ impl ValueReader {
         cursor: &mut RdbCursor<'_>,
         sink: Option<&mut PartSink<'_>>,
     ) -> Result<ValueStep, RdbError> {
-        let start = *cursor;
         match self.encoding {
-            Encoding::Text => return self.start_text(cursor, sink),
-            Encoding::Module => cursor.skip_module_data()?,
-            Encoding::Array => skip_array(cursor)?,
+            Encoding::Text => self.start_text(cursor, sink),
+            Encoding::Module => {
+                let _module_type = cursor.length()?;
+                Ok(ValueStep::ModuleValues)
+            }
+            Encoding::Array => {
+                let count = cursor.length()?;
+                if cursor.length()? == 1 {
+                    let _insertion_index = cursor.length()?;
+                }
+                Ok(ValueStep::ArrayElements(count))
+            }
             encoding => {
                 if matches!(
                     encoding,
@@ -118,11 +140,9 @@ impl ValueReader {
                     stream_type(sink, 1)?;
                     (sink.visit)(ValuePart::StreamStart);
                 }
-                return Ok(ValueStep::Elements(count));
+                Ok(ValueStep::Elements(count))
             }
         }
-        self.bytes += cursor.since(start).len() as u64;
-        Ok(ValueStep::Over)
     }
 
     fn start_text(
@@ -308,18 +328,11 @@ fn text_score<'a>(cursor: &mut RdbCursor<'a>) -> Result<&'a [u8], RdbError> {
     }
 }
 
-fn skip_array(cursor: &mut RdbCursor<'_>) -> Result<(), RdbError> {
-    let count = cursor.length()?;
-    if cursor.length()? == 1 {
-        let _insertion_index = cursor.length()?;
+fn skip_array_element(cursor: &mut RdbCursor<'_>) -> Result<(), RdbError> {
+    let _index = cursor.length()?;
+    match cursor.length()? {
+        0 | 3 => cursor.string().map(drop),
+        1 | 2 => cursor.bytes(8).map(drop),
+        _ => Err(RdbError::Invalid("an element of an array has an unknown tag")),
     }
-    for _ in 0..count {
-        let _index = cursor.length()?;
-        match cursor.length()? {
-            0 | 3 => drop(cursor.string()?),
-            1 | 2 => drop(cursor.bytes(8)?),
-            _ => return Err(RdbError::Invalid("an element of an array has an unknown tag")),
-        }
-    }
-    Ok(())
 }
