@@ -174,6 +174,15 @@ groups:
           description: "Look at the output of the job that runs `keyway admin keys save`."
           runbook: "docs/operating/key-backups.md"
 
+      - alert: KeywayRestoreOld
+        expr: keyway_product_restore_age_seconds > 15 * 86400
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The last proven restore of a backup is {{ $value | humanizeDuration }} old"
+          description: "Look at the output of the job that runs `keyway admin keys save --weekly-restore`."
+          runbook: "docs/operating/key-backups.md"
+
       - alert: KeywayBackupMissing
         # By product, and over ten minutes, so that a new leader does not restart the wait.
         expr: >-

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::reply::reply_len;
 
 /// The reply to INFO.
-const INFO: &[u8] = b"$34\r\nredis_version:3.2.9\r\nrole:master\r\n\r\n";
+const INFO: &[u8] = b"$46\r\nredis_version:3.2.9\r\nrole:master\r\n# Keyspace\r\n\r\n";
 
 /// A script returns this to close the connection.
 pub const CLOSE: &str = "close";

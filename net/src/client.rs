@@ -287,6 +287,14 @@ pub fn info_field<'i>(info: &'i str, name: &str) -> Option<&'i str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
 }
 
+/// Whether the text of `INFO` has a section. Without it, a missing line means nothing.
+#[must_use]
+pub fn has_info_section(info: &str, name: &str) -> bool {
+    info.lines()
+        .filter_map(|line| line.strip_prefix("# "))
+        .any(|title| title.trim().eq_ignore_ascii_case(name))
+}
+
 /// The field of `INFO` that a Keyway proxy has and a server does not.
 pub const PROXY_FIELD: &str = "keyway_version";
 

@@ -13,6 +13,7 @@
 //! | [`pipe`]   | passes large values between sockets without copying them                        |
 //! | [`migrate`] | the arguments of `MIGRATE`                                                     |
 //! | [`probe`]  | reads the version and the role of a server                                      |
+//! | [`replica_buffer`] | how many changes a server keeps during a snapshot                        |
 //! | [`liveness`] | which servers answer                                                         |
 //! | [`sample`] | reads some keys of a server                                                     |
 //! | [`script_users`] | the users that proxies create on servers, and their removal                |
@@ -37,6 +38,7 @@ pub mod names;
 pub mod pipe;
 pub mod probe;
 pub mod proxy_header;
+pub mod replica_buffer;
 pub mod sample;
 pub mod script_users;
 pub mod sentinel;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use routing::BackendAddr;
 
-use crate::client::{ClientError, Credentials, info_field, within};
+use crate::client::{ClientError, Credentials, has_info_section, info_field, within};
 use crate::connector::Connector;
 
 /// More than any server sends as `INFO`.
@@ -18,6 +18,8 @@ pub struct Database {
     pub index: u32,
     /// The number of keys.
     pub keys: u64,
+    /// The number of keys with a deadline. `None`: the server does not tell.
+    pub expiring: Option<u64>,
 }
 
 /// The version and the role of a server.
@@ -72,7 +74,7 @@ fn parse(info: &str) -> ProbeReport {
         role: field("role"),
         replicas: u32::try_from(listed_replicas(info).count()).unwrap_or(u32::MAX),
         is_cluster: field("cluster_enabled") == "1",
-        databases: databases(info),
+        databases: databases(info).unwrap_or_default(),
     }
 }
 
@@ -91,7 +93,8 @@ impl ListedReplica {
     #[must_use]
     pub fn parse(value: &str) -> Option<Self> {
         let field = |name: &str| value.split(',').find_map(|field| field.strip_prefix(name));
-        let (host, port) = (field("ip=")?, field("port=").filter(|port| *port != "0")?);
+        let (host, port) =
+            (field("ip=")?, field("port=").filter(|port| !matches!(*port, "0" | "-1"))?);
         // INFO has IPv6 addresses without brackets.
         let addr =
             if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
@@ -105,17 +108,23 @@ pub fn listed_replicas(info: &str) -> impl Iterator<Item = ListedReplica> {
         .filter_map(|line| ListedReplica::parse(line.strip_prefix("slave")?.split_once(':')?.1))
 }
 
-/// The databases that have keys, from the text of `INFO`.
+/// The databases that have keys, from the text of `INFO`. `None`: the text has no such section, so they are unknown.
 #[must_use]
-pub fn databases(info: &str) -> Vec<Database> {
-    info.lines().filter_map(database).collect()
+pub fn databases(info: &str) -> Option<Vec<Database>> {
+    let listed: Vec<Database> = info.lines().filter_map(database).collect();
+    (has_info_section(info, "Keyspace") || !listed.is_empty()).then_some(listed)
 }
 
 /// Parses a line like `db0:keys=2,expires=0,avg_ttl=0`.
 fn database(line: &str) -> Option<Database> {
-    let (index, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
-    let keys = rest.split(',').next()?.trim().parse().ok()?;
-    Some(Database { index: index.parse().ok()?, keys })
+    let (index, fields) = line.strip_prefix("db")?.split_once(':')?;
+    let number =
+        |name| fields.split(',').find_map(|field| field.strip_prefix(name)?.trim().parse().ok());
+    Some(Database {
+        index: index.parse().ok()?,
+        keys: number("keys=")?,
+        expiring: number("expires="),
+    })
 }
 
 #[cfg(test)]
@@ -135,11 +144,22 @@ mod tests {
         assert_eq!((valkey.server.as_str(), valkey.version.as_str()), ("valkey", "8.1.0"));
         assert_eq!((valkey.redis_version.as_str(), valkey.is_cluster), ("7.2.4", true));
     }
+
+    #[test]
+    fn a_missing_section_is_not_an_empty_one() {
+        assert_eq!(databases("# Keyspace\r\n"), Some(Vec::new()));
+        assert_eq!(databases("# Server\r\nredis_version:7.0.15\r\n"), None);
+        assert_eq!(databases(""), None);
+    }
+
     #[test]
     fn databases_with_keys_are_found() {
         let report =
             parse("# Keyspace\r\ndb0:keys=2,expires=0,avg_ttl=0\r\ndb15:keys=7\r\ndbx:1\r\n");
-        let expected = [Database { index: 0, keys: 2 }, Database { index: 15, keys: 7 }];
+        let expected = [
+            Database { index: 0, keys: 2, expiring: Some(0) },
+            Database { index: 15, keys: 7, expiring: None },
+        ];
         assert_eq!(report.databases, expected);
     }
 }

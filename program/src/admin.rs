@@ -6,9 +6,11 @@
 //! | `tables.rs` | responses as tables                                           |
 //! | `product.rs` | the state of a product as tables                             |
 //! | `import.rs` | the state of an import as text                                |
+//! | `backups.rs` | the last backups as text                                     |
 //! | `moves.rs`  | slot migrations as tables and progress lines                  |
 //! | `text.rs`   | layout and colours of tables                                  |
 
+mod backups;
 pub(crate) mod client;
 pub(crate) mod dashboards;
 pub(crate) mod error;

@@ -34,7 +34,9 @@ pub(crate) use admin::{AdminArgs, AdminCommand, MoveArgs, SlotsCommand};
 pub(crate) use backups::BackupCommand;
 pub(crate) use dashboard::{DashboardArgs, DashboardCommand, ImportArgs};
 pub(crate) use ha::HaArgs;
-pub(crate) use keys::{Duplicates, ImportCommand, KeysCommand, UsageArgs};
+pub(crate) use keys::{
+    CheckArgs, Duplicates, ImportCommand, KeysCommand, LoadArgs, SaveArgs, UsageArgs,
+};
 pub(crate) use placement::{ChangeArgs, PlacementCommand};
 pub(crate) use product::{
     ApplyArgs, GroupCommand, MigrationsCommand, ProductCommand, ProxiesCommand, SentinelsCommand,

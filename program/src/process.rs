@@ -1,6 +1,6 @@
 //! What proxies, dashboards and services need as a process: log, limits, threads, certificates, files and the service manager.
 
-mod cgroup;
+pub(crate) mod cgroup;
 pub(crate) mod limits;
 pub(crate) mod logging;
 #[cfg(feature = "mimalloc")]

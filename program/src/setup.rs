@@ -19,6 +19,7 @@ mod directory;
 mod edits;
 mod files;
 mod host;
+mod restic;
 mod site;
 mod steps;
 #[cfg(test)]

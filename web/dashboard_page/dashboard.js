@@ -9,6 +9,7 @@ import { Unconfirmed } from "./dialog.js";
 import { address, badge, button, byId, cell, element, emptyRow, labelled, showChildren } from "./elements.js";
 import { showEvents } from "./events.js";
 import { showGroups } from "./groups.js";
+import { showBackups } from "./backups.js";
 import { showImport } from "./import.js";
 import { addLoad, busiestSlots, loadColors, loadOf } from "./load.js";
 import { showMemory, startMemory } from "./memory.js";
@@ -113,6 +114,7 @@ function show(product) {
   showOverview(product);
   placeSlots(product);
   showImport(product.import);
+  showBackups(product);
   showSlots(product);
   showMigrations(product);
   showGroups(product);

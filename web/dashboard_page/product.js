@@ -34,6 +34,8 @@ import { slotNumbers } from "./ranges.js";
  * @property {string} [failover]
  * @property {string} [durability]
  * @property {Failover[]} [failovers]
+ * @property {number} [last_backup]
+ * @property {{ proven_restore: ?number }} [backups]
  * @property {unknown[]} sentinels
  */
 

@@ -180,6 +180,8 @@ pub struct RegistrationStats {
     pub access: Option<ClientAccess>,
     /// Whether it expands compressed values. `None` from versions before 0.4.
     pub expands_values: Option<bool>,
+    /// The number of databases that its clients may select. `None` from versions before 0.5.
+    pub databases: Option<u32>,
     /// Its setting `key_names`. `None` from versions before 0.4.
     pub key_names: Option<String>,
     /// With durable writes: what the servers have last answered it.

@@ -19,6 +19,20 @@ pub struct KeyLayout {
     pub rules: Vec<PlacementRule>,
 }
 
+impl KeyLayout {
+    /// The groups that have some of these slots, with only these.
+    #[must_use]
+    pub fn narrowed_to(&self, wanted: &SlotSet) -> Self {
+        let mut narrowed = self.clone();
+        for group in &mut narrowed.groups {
+            group.slots =
+                SlotSet::of(group.slots.iter().filter(|slot| wanted.contains(*slot)).collect());
+        }
+        narrowed.groups.retain(|group| !group.slots.is_empty());
+        narrowed
+    }
+}
+
 /// What a backup has to know of a product beyond its layout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -31,6 +45,32 @@ pub struct KeyFacts {
     pub loss_times: BTreeSet<u64>,
     /// When writes are acknowledged.
     pub durability: DurabilityMode,
+    /// The lowest number of databases that a proxy lets its clients select. `None`: no proxy tells.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub databases: Option<u32>,
+}
+
+impl KeyFacts {
+    /// The warning for keys in a database that clients cannot select.
+    #[must_use]
+    pub fn unselectable(&self, database: u32) -> Option<String> {
+        (database >= self.databases?).then(|| {
+            format!(
+                "clients cannot select database {database}, which gets keys: set \
+                 `backend_number_databases = {}` on all proxies",
+                u64::from(database) + 1
+            )
+        })
+    }
+}
+
+/// The part of a product that can be saved at the moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReachableKeys {
+    /// Only the groups whose primaries answer, and have their data.
+    pub layout: KeyLayout,
+    /// Why each other group is left out.
+    pub omissions: Vec<String>,
 }
 
 /// A group with slots.
@@ -174,6 +214,9 @@ pub struct KeyComparison {
     pub equal_in_type: u64,
     /// Keys that have changed or expired during each attempt to compare them.
     pub changing: u64,
+    /// Keys that a cache lacks, after it has evicted some.
+    #[serde(default)]
+    pub evicted: u64,
     /// Keys and function libraries that differ, are missing on one side, or are on two sources.
     pub differing: u64,
     /// The first of them.

@@ -12,6 +12,7 @@
 //! | `product.rs`   | the state of a product, from a dashboard                        |
 //! | `problems.rs`  | the kinds of its problems                                       |
 //! | `keys.rs`      | backups and imports of keys                                     |
+//! | `backups.rs`   | the results of backups                                          |
 //! | `memory.rs`    | what fills the memory of the servers                            |
 //! | `stats.rs`     | the statistics of a proxy                                       |
 //! | `servers.rs`   | the backends of a proxy, and the location of keys               |
@@ -32,6 +33,7 @@
 
 pub mod addresses;
 pub mod auth;
+pub mod backups;
 pub mod client;
 mod dashboard;
 pub mod durability;

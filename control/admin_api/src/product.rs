@@ -80,6 +80,9 @@ pub struct ProductReport {
     /// The moment of the last backup of the keys, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_backup: Option<u64>,
+    /// More about the last backups.
+    #[serde(default)]
+    pub backups: crate::backups::BackupStatus,
     /// The last changes, the newest first.
     pub events: Vec<EventReport>,
 }

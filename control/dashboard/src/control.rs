@@ -210,6 +210,11 @@ impl Control {
         self.product.borrow_mut().reserved = activities;
     }
 
+    /// Sets whether a closed product belongs to a load.
+    pub(crate) fn set_load_exclusive(&self, is_exclusive: bool) {
+        self.product.borrow_mut().is_load_exclusive = is_exclusive;
+    }
+
     /// The number of this leader.
     pub(crate) fn epoch(&self) -> u64 {
         self.store.epoch()

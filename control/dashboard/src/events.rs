@@ -86,6 +86,10 @@ pub(crate) fn now() -> u64 {
 
 /// Milliseconds since 1970.
 pub(crate) fn now_ms() -> u64 {
+    #[cfg(feature = "sim")]
+    if let Some(environment) = crate::sim::environment() {
+        return environment.unix_time_ms();
+    }
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     since.as_millis().try_into().unwrap_or(u64::MAX)
 }

@@ -4,6 +4,7 @@ pub(crate) mod form;
 pub(crate) mod source_url;
 mod text;
 
+use admin_api::backups::BackupNote;
 use admin_api::keys::{DuplicateRule, KeyFacts, KeyHold, KeyLayout, KeyMoment};
 use admin_api::placement::{PlacementAdvice, RuleChangePlan};
 use admin_api::product::FlawReport;
@@ -171,6 +172,8 @@ pub enum Order {
     ReserveKeys { id: String, is_load: bool },
     /// Returns what a backup records, and what a load compares with that.
     DescribeKeys,
+    /// Returns the groups that answer, for a backup without a reservation.
+    LocateKeys,
     /// Holds all slots for a moment, and returns the positions of the primaries.
     MarkKeys { id: String },
     /// Holds all slots until the next order, for at most half a second. Meanwhile, primaries fork as soon as they get PSYNC.
@@ -179,11 +182,23 @@ pub enum Order {
     ResumeKeys { id: String },
     /// Ends a reservation.
     ReleaseKeys { id: String, result: Option<KeysResult> },
+    /// Lets clients get LOADING, for the load with this reservation.
+    CloseKeys { id: String },
+    /// Ends that. It needs a confirmation, unless the load has ended or has written nothing.
+    OpenKeys {
+        #[serde(default)]
+        has_load_ended: bool,
+    },
+    /// Stores the result of a command for backups.
+    NoteBackup { note: BackupNote },
     /// Begins to copy and to follow foreign servers. The product refuses writes from then on.
     StartImport {
         sources: Vec<SourceUrl>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         duplicates: Option<DuplicateRule>,
+        /// Groups that are caches may evict keys. Clients then cannot read before the end.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        allows_eviction: bool,
     },
     /// Begins to compare all keys, and returns the id that the result will have.
     VerifyImport,
@@ -281,6 +296,8 @@ pub enum OrderResult {
     Flaws(Vec<FlawReport>),
     /// Where the keys are.
     Layout(KeyLayout),
+    /// The groups that answer.
+    Reachable(admin_api::keys::ReachableKeys),
     /// The moment of a backup.
     Moment(KeyMoment),
     /// Whether the primaries can fork now.

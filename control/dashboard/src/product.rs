@@ -147,6 +147,8 @@ pub struct Product {
     held: BTreeSet<u16>,
     /// What commands do with the keys. Not stored.
     pub(crate) reserved: BTreeSet<Activity>,
+    /// An access that is not open belongs to a load, and not to an import. The document of the import stores that.
+    pub(crate) is_load_exclusive: bool,
 }
 
 impl Default for Product {
@@ -162,6 +164,7 @@ impl Default for Product {
             access: ClientAccess::Open,
             held: BTreeSet::new(),
             reserved: BTreeSet::new(),
+            is_load_exclusive: false,
         }
     }
 }

@@ -14,8 +14,11 @@ pub trait Environment {
     /// Opens a session with the coordinator.
     fn connect(&self, timeouts: Timeouts) -> PendingAnswer<'static, Arc<dyn Coordinator>>;
 
-    /// Milliseconds since 1970, by the clock of the machine.
+    /// Milliseconds since 1970, by the simulated clock.
     fn unix_time_ms(&self) -> u64;
+
+    /// How far the clock of a machine that stands for election is ahead of the simulated one.
+    fn clock_lead_ms(&self) -> u64;
 }
 
 /// A rule that is switched off, to prove that the simulation detects this.

@@ -114,7 +114,7 @@ pub(crate) async fn fingerprints(
                 return Err(conn.refused(&[b"TYPE"], reply));
             }
         }
-        let kind = kind.as_str().unwrap_or_default().to_owned();
+        let kind = kind.as_str().ok_or_else(|| conn.odd("TYPE"))?.to_owned();
         match kind.as_str() {
             "string" => questions.push(&[b"GET", key]),
             "hash" => questions.push(&[b"HGETALL", key]),
@@ -188,7 +188,7 @@ fn fingerprint(kind: &str, expires: bool, content: &Value) -> Option<u64> {
 }
 
 /// Versions differ in the number of digits, and in the sign of zero.
-fn score_bits(score: &[u8]) -> Option<u64> {
+pub(crate) fn score_bits(score: &[u8]) -> Option<u64> {
     String::from_utf8_lossy(score).parse::<f64>().ok().map(|score| (score + 0.0).to_bits())
 }
 

@@ -316,11 +316,12 @@ fn progress_of(replica: &str, primary: &str) -> State {
     if field("master_link_status") != Some("up")
         || field("master_replid") != info_field(primary, "master_replid")
     {
-        State::Missing
-    } else if offset(replica, "slave_repl_offset") < offset(primary, "master_repl_offset") {
-        State::Behind
-    } else {
-        State::Complete
+        return State::Missing;
+    }
+    match (offset(replica, "slave_repl_offset"), offset(primary, "master_repl_offset")) {
+        (Some(own), Some(goal)) if own >= goal => State::Complete,
+        // A missing offset confirms nothing.
+        _ => State::Behind,
     }
 }
 

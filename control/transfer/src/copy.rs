@@ -14,7 +14,8 @@
 //! | `attempts.rs`  | what earlier attempts have found out                             |
 //! | `source.rs`    | the source: its markers, and the server that gives the snapshot  |
 //! | `follower.rs`  | keeps targets equal to a source; imports use it, too             |
-//! | `feed.rs`      | reads the snapshot and the changes at full speed; `link.rs`      |
+//! | `feed.rs`      | reads the snapshot and the changes at full speed                 |
+//! | `link.rs`      | the connection of a replica; `change_buffer.rs`: why it was lost |
 //! | `tracking.rs`  | the feed for a source without SYNC                               |
 //! | `route.rs`     | the target of each key                                           |
 //! | `values.rs`    | converts values to requests; `records.rs` has their stored form  |
@@ -33,6 +34,7 @@
 //! Bounds: [`HOLD_MAX`] for the time in which clients wait. Each file states those of its memory.
 
 pub(crate) mod attempts;
+mod change_buffer;
 pub(crate) mod changes;
 pub(crate) mod choice;
 pub(crate) mod expiry;

@@ -37,7 +37,6 @@ use admin_api::moves::CopyPhase;
 use futures_util::future::{select_all, try_join_all};
 use net::client::info_field;
 use net::migrate::ServerMemory;
-use net::probe::databases;
 use routing::{BackendAddr, KeySpace};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -46,6 +45,7 @@ use self::duplicates::Excluded;
 pub use self::finish::Finish;
 pub use self::origins::{FollowedSource, ImportSource, Origins, SourceNotes};
 use crate::checks::check_databases;
+use crate::command_calls::CommandCalls;
 use crate::copy::choice::check_clocks;
 use crate::copy::follower::Follower;
 use crate::copy::source::{CopySource, Marking};
@@ -54,7 +54,7 @@ use crate::copy::{leftovers, route};
 use crate::error::{TransferError, failed, key_text, unfit};
 use crate::functions::libraries;
 use crate::key_transfer::KeyTransfer;
-use crate::memory::{megabytes, room_for_copy};
+use crate::memory::{CACHE_ADVICE, megabytes, room_for_copy};
 use crate::observer::{TransferObserver, Unobserved};
 use crate::request::TransferContext;
 use crate::scan::Scan;
@@ -98,7 +98,7 @@ impl ImportTargets {
     pub async fn keys(&mut self) -> Result<u64, TransferError> {
         let mut keys = 0;
         for (_, conn) in &mut self.0 {
-            keys += key_count(&conn.info("keyspace").await?);
+            keys += conn.key_count().await?;
         }
         Ok(keys)
     }
@@ -141,7 +141,7 @@ struct Source {
     feed: ImportFeed,
     origin: origins::Origin,
     /// The statistics of SWAPDB, which tracking does not report.
-    swaps: Option<String>,
+    swaps: CommandCalls,
     warnings: Vec<String>,
     excluded: Excluded,
 }
@@ -165,6 +165,7 @@ impl KeyImport {
         origins: &Origins,
         targets: &mut ImportTargets,
         directory: &Path,
+        allows_eviction: bool,
         observer: impl Fn(usize, u16) -> Rc<dyn TransferObserver>,
     ) -> Result<Self, TransferError> {
         let (mut sources, mut bytes) = (Vec::new(), 0);
@@ -172,8 +173,9 @@ impl KeyImport {
             let (mut copies, mut first) = (Vec::new(), None);
             for (group, _) in &targets.0 {
                 let observer = observer(index, group.id);
-                let transfer =
+                let mut transfer =
                     KeyTransfer::inbound(Some(&origin.addr), group, &origins.context, observer)?;
+                transfer.request.options.allow_eviction = allows_eviction;
                 let conn = leftovers::connect_beside(&transfer, &transfer.request.target).await?;
                 copies.push(CopyTarget::new(&transfer, conn).await?);
                 first.get_or_insert(transfer);
@@ -184,6 +186,7 @@ impl KeyImport {
                 check_pair(origin, &mut source.conn, conn).await?;
             }
             let info = source.conn.info("memory").await?;
+            // If it does not tell its size, the groups are only checked while they fill.
             bytes += number(&info, "used_memory_dataset").unwrap_or(0);
             let mut route = route::by_slots(&origins.context.placement, &copies);
             if let Some(slots) = origin.cluster.as_ref().map(|view| view.slots_of(&origin.addr)) {
@@ -201,7 +204,7 @@ impl KeyImport {
         }
         for (group, conn) in &mut targets.0 {
             let all = u64::from(origins.context.placement.key_space().slot_count());
-            check_fit(conn, bytes / all * group.slots.len() as u64).await?;
+            check_fit(conn, bytes / all * group.slots.len() as u64, allows_eviction).await?;
         }
         Ok(Self {
             sources,
@@ -334,7 +337,7 @@ impl KeyImport {
         let mut keys = 0;
         for target in self.sources.iter_mut().take(1).flat_map(|it| &mut it.follower.replay.targets)
         {
-            keys += key_count(&target.conn.info("keyspace").await?);
+            keys += target.conn.key_count().await?;
         }
         Ok(keys)
     }
@@ -377,7 +380,7 @@ impl Source {
             false if follower.use_scan().await? => ImportFeed::Tracking,
             false => ImportFeed::None,
         };
-        let swaps = swaps(&mut follower.source.conn).await?;
+        let swaps = CommandCalls::of(&mut follower.source.conn, "swapdb").await?;
         let mut warnings = warnings::warnings(&mut follower.source.conn, feed).await?;
         for target in &mut follower.replay.targets {
             target.try_transaction().await?;
@@ -393,13 +396,25 @@ impl Source {
         Ok(Self { follower, feed, origin, swaps, warnings, excluded })
     }
 
+    /// Whether a cache has evicted keys until its last check.
+    ///
+    /// Further pieces and changes of an evicted key create it again, with a wrong value. Only a comparison finds that.
+    fn has_evictions(&self) -> bool {
+        self.follower.replay.targets.iter().any(|target| target.evicted > 0)
+    }
+
+    /// Whether it can have changes that neither its feed nor its statistics show.
+    fn may_change_unseen(&self) -> bool {
+        self.feed == ImportFeed::None || self.swaps == CommandCalls::Unknown
+    }
+
     async fn watch(&mut self) -> Result<(), ServerError> {
         let (source, targets) = (&mut self.follower.source, &mut self.follower.replay.targets);
         source.keep_connected().await?;
         let replication = self.origin.check(&mut source.conn).await?;
         let is_unfollowed = match self.feed {
             ImportFeed::Replication => source.has_new_vector_writes().await?,
-            _ => swaps(&mut source.conn).await? != self.swaps,
+            _ => CommandCalls::of(&mut source.conn, "swapdb").await? != self.swaps,
         };
         if is_unfollowed {
             let command = if self.feed == ImportFeed::Replication { "VADD" } else { "SWAPDB" };
@@ -412,10 +427,6 @@ impl Source {
         self.follower.note_history(&replication);
         Ok(())
     }
-}
-
-async fn swaps(conn: &mut ServerConn) -> Result<Option<String>, ServerError> {
-    Ok(info_field(&conn.info("commandstats").await?, "cmdstat_swapdb").map(str::to_owned))
 }
 
 async fn check_pair(
@@ -436,13 +447,22 @@ async fn check_pair(
 }
 
 /// Keys of an earlier attempt do not count, because they are deleted first.
-async fn check_fit(target: &mut ServerConn, bytes: u64) -> Result<(), ServerError> {
+async fn check_fit(
+    target: &mut ServerConn,
+    bytes: u64,
+    allows_eviction: bool,
+) -> Result<(), ServerError> {
     let info = target.info("memory").await?;
     let (memory, freed) = (ServerMemory::parse(&info), number(&info, "used_memory_dataset"));
+    if memory.evicts && allows_eviction {
+        return Ok(());
+    }
+    let advice = if memory.evicts { CACHE_ADVICE } else { "" };
     let emptied = ServerMemory { used: memory.used.saturating_sub(freed.unwrap_or(0)), ..memory };
     match room_for_copy(emptied).filter(|room| *room < bytes) {
         Some(room) => Err(ServerError::Unfit(format!(
-            "the keys do not fit into {}: its share is about {}, and it has room for {}. Raise its `maxmemory`, or add groups",
+            "the keys do not fit into {}: its share is about {}, and it has room for {}. Raise \
+             its `maxmemory`, or add groups{advice}",
             target.addr(),
             megabytes(bytes),
             megabytes(room)
@@ -453,10 +473,6 @@ async fn check_fit(target: &mut ServerConn, bytes: u64) -> Result<(), ServerErro
 
 fn number(info: &str, name: &str) -> Option<u64> {
     info_field(info, name)?.parse().ok()
-}
-
-fn key_count(info: &str) -> u64 {
-    databases(info).iter().map(|database| database.keys).sum()
 }
 
 /// An address that a server has announced. It has the scheme of the one that was asked.

@@ -36,7 +36,7 @@
 //! | `look.rs`            | searches servers for keys; `scan.rs`                                 |
 //! | `placement.rs`       | changes and suggests placement rules                                 |
 //! | `observer.rs`        | what the driver decides and learns while keys move                   |
-//! | `server.rs`          | a connection to a server                                             |
+//! | `server.rs`          | a connection to a server; `command_calls.rs`: what it has executed   |
 //!
 //! Every operation can be repeated, also after a crash: see [`TransferContext::name`].
 //!
@@ -49,6 +49,7 @@ mod bulk;
 mod census;
 mod checks;
 mod codis;
+mod command_calls;
 mod compare;
 mod confirm;
 mod copy;
@@ -79,8 +80,8 @@ mod trial;
 mod usage;
 
 pub use backup::{
-    Existing, KeyFiles, KeyLoad, KeySave, LoadOptions, LoadPlan, Loaded, MANIFEST_NAME, Manifest,
-    Remarks, positions,
+    BestEffort, Existing, KeyFiles, KeyLoad, KeySave, LoadOptions, LoadPlan, Loaded, MANIFEST_NAME,
+    Manifest, ProductSize, Remarks, RestoreProof, SaveMethod, ScratchServer, positions,
 };
 pub use blocking::BlockingKeys;
 pub use census::{KeyCensus, KeyCount};

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use admin_api::SlotSet;
-use net::probe::databases;
 use routing::BackendAddr;
 use tokio::time::Instant;
 
@@ -60,7 +59,7 @@ pub async fn count_keys(
     must_stop: impl Fn() -> bool,
 ) -> Result<Option<u64>, TransferError> {
     let mut conn = context.connect(addr, None).await?;
-    let databases = databases(&conn.info("keyspace").await?);
+    let databases = conn.keyspace().await?;
     let (begun, mut keys, mut seen) = (Instant::now(), 0, 0);
     for database in &databases {
         conn.select(database.index).await?;

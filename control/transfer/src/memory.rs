@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use net::client::info_field;
 use net::migrate::ServerMemory;
-use net::probe::databases;
 use routing::BackendAddr;
 use slog::warn;
 use tokio::time::Instant;
@@ -41,7 +40,7 @@ const MEASURED_MAX: usize = 64;
 const UNCHECKED_TIME: Duration = Duration::from_millis(100);
 
 /// The way out for data that may be lost.
-const CACHE_ADVICE: &str = ". If it is a cache, confirm that with `--allow-eviction`";
+pub(crate) const CACHE_ADVICE: &str = ". If it is a cache, confirm that with `--allow-eviction`";
 const RESUME_ADVICE: &str = ". If it is a cache, continue with `resume --allow-eviction`";
 
 /// A key: its estimated size, its database and its name.
@@ -114,6 +113,21 @@ impl KeyLimit {
         let lowest = limits.into_iter().min_by_key(|limit| limit.bytes);
         lowest.ok_or_else(|| target.odd("CONFIG"))
     }
+
+    /// Whether a string of this length is too long. The server would close the connection.
+    pub(crate) fn is_exceeded_by(self, len: usize) -> bool {
+        len as u64 > self.bytes
+    }
+
+    /// Why a server cannot take a key with a string of this length.
+    pub(crate) fn refusal(self, target: &BackendAddr, len: usize) -> String {
+        format!(
+            "it has {} that cannot be split, and `{}` of {target} is {}: raise this setting",
+            megabytes(len as u64),
+            self.setting,
+            megabytes(self.bytes)
+        )
+    }
 }
 
 /// Checks that the keys of these transfers fit into their targets. After `time`, the rest of a source is estimated.
@@ -130,7 +144,7 @@ pub(crate) async fn check_fit(
         let mut room = memory.room().filter(|_| !is_cache);
         let mut limit = KeyLimit::of(&mut target).await?;
         if transfer.is_copy {
-            // Large values are written in pieces.
+            // Large values are written in pieces. The copy itself checks the length of each piece.
             (room, limit.bytes) = (room_for_copy(memory), u64::MAX);
         }
         let all = ServerMemory::parse(&source.info("memory").await?).used;
@@ -183,8 +197,9 @@ pub(crate) fn check_room(
 pub(crate) fn no_room(transfer: &KeyTransfer, evicts: bool, state: &str) -> ServerError {
     let target = &transfer.request.target;
     if transfer.is_inbound {
+        let advice = if evicts { CACHE_ADVICE } else { "" };
         return ServerError::Unfit(format!(
-            "{target} {state}: raise its `maxmemory`, or add groups"
+            "{target} {state}: raise its `maxmemory`, or add groups{advice}"
         ));
     }
     let text = format!(
@@ -210,7 +225,7 @@ async fn estimate(
     time: Option<Duration>,
 ) -> Result<u64, ServerError> {
     let (begun, max) = (Instant::now(), transfer.request.options.max_key_bytes);
-    let databases = databases(&source.info("keyspace").await?);
+    let databases = source.keyspace().await?;
     let (mut bytes, mut seen) = (0, 0);
     for database in databases.iter().map(|database| database.index) {
         source.select(database).await?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use net::client::has_info_section;
 use resp::value::Value;
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +24,7 @@ impl Modules {
             info.lines().filter_map(|line| line.strip_prefix("module:name=")?.split(',').next());
         // Valkey 9 lists the engine for scripts, which others have without a module.
         let names = BTreeSet::from_iter(names.filter(|name| *name != "lua").map(str::to_owned));
-        if names.is_empty() {
+        if names.is_empty() && has_info_section(&info, "Modules") {
             return Ok(Self::default());
         }
         let reply = conn.ask(&[b"FT._LIST"], ANSWER_TIMEOUT).await?;

@@ -24,7 +24,7 @@ use tokio::time::timeout;
 use crate::copy::command_table;
 use crate::monitor;
 use crate::request::TransferContext;
-use crate::server::{ServerConn, ServerError};
+use crate::server::ServerError;
 
 const WATCH_TIME: Duration = Duration::from_millis(200);
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -196,15 +196,9 @@ async fn connections(
     context: &TransferContext,
 ) -> Result<(SeenConns, Option<ClientError>), ServerError> {
     let mut conn = context.connect(server, None).await?;
-    let list = async |conn: &mut ServerConn| {
-        let reply = conn.expect(&[b"CLIENT", b"LIST"]).await?;
-        Ok::<_, ServerError>(
-            String::from_utf8_lossy(reply.as_bytes().unwrap_or_default()).into_owned(),
-        )
-    };
     // ORDER: each connection that MONITOR shows after the marker is in the first list, or gets its name later.
     let (monitor, mut seen) = (monitor::begin(server, context).await, SeenConns::default());
-    seen.read_list(&list(&mut conn).await?, false);
+    seen.read_list(&conn.client_list().await?, false);
     // If the server refuses it, the earlier commands count, too.
     let _ = conn.expect(&[b"PING", MARKER.as_bytes()]).await;
     let mut refusal = None;
@@ -212,7 +206,7 @@ async fn connections(
         Ok(monitor) => monitor::read(monitor, WATCH_TIME, |line| seen.read_line(line)).await,
         Err(error) => refusal = Some(error),
     }
-    seen.read_list(&list(&mut conn).await?, true);
+    seen.read_list(&conn.client_list().await?, true);
     Ok((seen, refusal))
 }
 

@@ -108,8 +108,7 @@ pub(crate) async fn checked_method(
 /// Returns the INFO of a server, after a check that it is not a proxy. The keys of a proxy are those of other servers.
 pub(crate) async fn server_info(conn: &mut ServerConn) -> Result<String, ServerError> {
     // For the proxies of Codis, an argument is the address of a server.
-    let answer = conn.expect(&[b"INFO"]).await?;
-    let info = String::from_utf8_lossy(answer.as_bytes().unwrap_or_default()).into_owned();
+    let info = conn.expect_text("INFO", &[b"INFO"]).await?;
     if info_field(&info, PROXY_FIELD).is_some() {
         let text = format!(
             "{} is a Keyway proxy, not a server: name a Redis or Valkey server",

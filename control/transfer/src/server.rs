@@ -7,12 +7,13 @@
 //! Bounds: [`CONNECT_TIMEOUT`] for the handshake, a limit for each request, [`REPLY_BYTES_MAX`] for a
 //! reply.
 
+mod keyspace;
+
 use std::rc::Rc;
 use std::time::Duration;
 
 use net::Connector;
 use net::client::{command_name, within};
-use net::probe::databases;
 use net::socket::Socket;
 use net::{ClientError, Credentials, RedisClient};
 use resp::value::Value;
@@ -82,7 +83,10 @@ impl ServerError {
         let advice = match self {
             Self::Unfit(text) => return text.clone(),
             Self::Replaced(_) => return self.to_string(),
-            Self::Unlinked { .. } => "the log of this server may have the cause",
+            Self::Unlinked { .. } => {
+                "the log of this server may have the cause, such as its \
+                 `client-output-buffer-limit replica`"
+            }
             Self::Unreachable { .. } => "start this server, or check its address and the network",
             Self::Lost { .. } => {
                 "check whether this server is overloaded, then try again. A server with TLS needs `rediss://`"
@@ -273,17 +277,25 @@ impl ServerConn {
         self.client.into_socket()
     }
 
-    /// Returns a section of `INFO`.
-    pub(crate) async fn info(&mut self, section: &'static str) -> Result<String, ServerError> {
-        let answer = self.expect(&[b"INFO", section.as_bytes()]).await?;
-        let text = answer.as_bytes().ok_or_else(|| self.odd("INFO"))?;
+    /// Sends a request whose reply must be text. `command` names it in errors.
+    pub(crate) async fn expect_text(
+        &mut self,
+        command: &'static str,
+        request: &[&[u8]],
+    ) -> Result<String, ServerError> {
+        let answer = self.expect(request).await?;
+        let text = answer.as_bytes().ok_or_else(|| self.odd(command))?;
         Ok(String::from_utf8_lossy(text).into_owned())
     }
 
-    /// Returns the databases that contain keys.
-    pub(crate) async fn databases(&mut self) -> Result<Vec<u32>, ServerError> {
-        let info = self.info("keyspace").await?;
-        Ok(databases(&info).iter().map(|database| database.index).collect())
+    /// Returns a section of `INFO`.
+    pub(crate) async fn info(&mut self, section: &'static str) -> Result<String, ServerError> {
+        self.expect_text("INFO", &[b"INFO", section.as_bytes()]).await
+    }
+
+    /// Returns the text of `CLIENT LIST`.
+    pub(crate) async fn client_list(&mut self) -> Result<String, ServerError> {
+        self.expect_text("CLIENT LIST", &[b"CLIENT", b"LIST"]).await
     }
 
     /// The length of a key as `MIGRATE` sends it. `None` if the key does not exist, or `DUMP` is refused.
@@ -309,8 +321,7 @@ impl ServerConn {
         matches: impl Fn(&str) -> bool,
     ) -> Result<(), ServerError> {
         let own = self.expect(&[b"CLIENT", b"GETNAME"]).await?;
-        let list = self.expect(&[b"CLIENT", b"LIST"]).await?;
-        let list = String::from_utf8_lossy(list.as_bytes().unwrap_or_default()).into_owned();
+        let list = self.client_list().await?;
         for client in list.lines() {
             let field = |key: &str| client.split(' ').find_map(|field| field.strip_prefix(key));
             if field("name=").is_none_or(|name| !matches(name) || Some(name) == own.as_str()) {

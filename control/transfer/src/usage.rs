@@ -9,7 +9,6 @@ mod tally;
 use std::cell::RefCell;
 
 use admin_api::memory::LargeKey;
-use net::probe::databases;
 use resp::value::Value;
 use routing::BackendAddr;
 use tokio::sync::Semaphore;
@@ -51,7 +50,7 @@ impl KeyMeter {
 
     async fn read(&self, addr: &BackendAddr, tally: &RefCell<Tally>) -> Result<(), ServerError> {
         let mut conn = self.context.connect_unfenced(addr).await?;
-        let databases = databases(&conn.info("keyspace").await?);
+        let databases = conn.keyspace().await?;
         tally.borrow_mut().restart(databases.iter().map(|it| it.keys).fold(0, u64::saturating_add));
         let mut scans =
             Vec::from_iter(databases.iter().map(|it| (it, Scan::new(&self.context.placement))));
@@ -66,6 +65,10 @@ impl KeyMeter {
         {
             sleep(rate.delay(Instant::now())).await;
             let _permit = self.batches.acquire().await;
+            // At a low rate, the pause can be longer than the `timeout` of the server.
+            if !conn.is_idle() {
+                conn = self.context.connect_unfenced(addr).await?;
+            }
             let begun = Instant::now();
             conn.select(database.index).await?;
             let keys = scan.next_keys(&mut conn).await?;

@@ -101,8 +101,11 @@ fn a_replica_moves_to_another_group_and_the_listed_primaries_return() {
     let steps =
         ["add the replica", "the primary of group 2", "move the replica", "which moves about"];
     assert!(steps.map(|step| plan.find(step).unwrap()).is_sorted(), "{plan}");
+    machine.admin(&format!("group replica-reads on --server {}", addr(3))).unwrap();
     apply(&three, "--yes --wait").unwrap();
     expect(&three);
+    let product = machine.wait("the product is read", |_| true);
+    assert_eq!(product["groups"][2]["servers"][1]["serves_reads"], true);
     count(&mut client, 2);
 
     machine.admin(&format!("promote {}", addr(1))).unwrap();

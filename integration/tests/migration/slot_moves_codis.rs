@@ -122,6 +122,7 @@ impl Server {
 
     fn info(&self) -> String {
         let mut info = format!("run_id:{}\r\nrole:master\r\nredis_version:3.2.11\r\n", self.run_id);
+        info.push_str("# Keyspace\r\n");
         let content = lock(&self.content);
         for database in 0..16 {
             let keys = content.keys.iter().filter(|(of, _)| *of == database).count();

@@ -9,7 +9,12 @@
 //! | `%id`, `%old`           | a new and a recent id of a stream                                              |
 
 use command::CommandTable;
+use integration::RedisServer;
 use integration::random::Random;
+use integration::redis_server::RedisOptions;
+use integration::value::Value;
+
+use crate::clients::{ask, texts};
 
 /// The words of a request.
 pub(crate) type Request = Vec<Vec<u8>>;
@@ -129,6 +134,36 @@ const OF_REDIS8: &str = "
 
 const OF_MODULE: &str = "(FT.SUGADD $u %m %i/FT.SUGADD $u %m %i/FT.SUGDEL $u %m)";
 
+/// The remaining options. Only some versions have each, or they calculate other digits, so only backups repeat them.
+const RARE_FORMS: &str = "
+    BITFIELD $b GET u4 0 INCRBY u4 %i %i GET i8 %i
+    (SET $s %v/DELEX $s) (IFDEQ/IFDNE) 0123456789abcdef
+    MSETEX 1 $s %v (PX %pex/EXAT %at)
+    INCREX $n [LBOUND 0] (PX %pex/EXAT %at)
+    RESTORE $n 0 %dump REPLACE FREQ %i
+    SORT $l [GET #] ASC ALPHA STORE $l
+    HGETEX $h (PX %pex/EXAT %at) FIELDS 1 %m
+    HSETEX $h [NX/XX] (EX %ex/PXAT %pat) FIELDS 1 %m %i
+    (ZUNIONSTORE/ZINTERSTORE) $z 2 $z $z AGGREGATE (SUM/COUNT)
+    ZRANGESTORE $g $g - + BYLEX
+    (GEORADIUS $g 2 2/GEORADIUSBYMEMBER $g %m) (300000 M/190 MI/990000 FT) [COUNT 9 ANY] [DESC] (STORE $g/STOREDIST $z)
+    GEOSEARCHSTORE $z $g (FROMMEMBER %m/FROMLONLAT 2 2) BYRADIUS (300000 M/190 MI/990000 FT) [ASC] [COUNT 9/COUNT 9 ANY] [STOREDIST]
+    GEOSEARCHSTORE $g $g BYPOLYGON 3 0 0 9 0 0 9
+    XADD $x MAXLEN = 50 %id %m %v
+    XTRIM $x MAXLEN (= 9/~ 9999 LIMIT 10) [KEEPREF/DELREF/ACKED]
+    XSETID $x %id ENTRIESADDED 99999 MAXDELETEDID 1-0
+    XGROUP (CREATE $x g 0/SETID $x g %old) ENTRIESREAD %i
+    XREADGROUP GROUP g %m CLAIM 0 STREAMS $x >
+    XCLAIM $x g %m 0 %old [TIME 1] [LASTID %old]
+    XNACK $x g FAIL IDS 1 %old [RETRYCOUNT %i] [FORCE]
+    XCFGSET $x IDMP-DURATION 9999";
+
+/// Options without a generator, and why.
+const OPTIONS_WITHOUT_GENERATOR: [(&str, &str); 2] = [
+    ("WITHCOORD WITHDIST WITHHASH", "servers refuse them together with STORE"),
+    ("IDMP IDMPAUTO", "only a primary may send them together with an id"),
+];
+
 /// Write commands without a generator, and why.
 const WITHOUT_GENERATOR: [(&str, &str); 5] = [
     ("vadd vrem vsetattr", "Redis 8.8 does not replicate every VADD, so each replica would differ"),
@@ -162,6 +197,13 @@ pub(crate) fn generators(is_redis8: bool, is_valkey: bool) -> Vec<&'static str> 
 /// The same for servers with RediSearch.
 pub(crate) fn generators_with_module(is_redis8: bool, is_valkey: bool) -> Vec<&'static str> {
     [generators(is_redis8, is_valkey), vec![OF_MODULE]].concat()
+}
+
+/// All generators of all servers. Each server refuses some.
+pub(crate) fn generators_with_rare_forms() -> Vec<&'static str> {
+    let mut all = generators(true, true);
+    all.extend(RARE_FORMS.trim().lines().map(str::trim));
+    all
 }
 
 /// Keys of all kinds in one slot.
@@ -239,11 +281,50 @@ fn every_write_command_has_a_generator_or_a_reason() {
     assert_eq!(Vec::from_iter(writes.filter(|name| !covered.contains(&Vec::from(*name)))), [""; 0]);
 }
 
-/// Servers add the first words when they replicate a request.
+/// The words that follow `token` in a reply to COMMAND DOCS.
+fn options_in(docs: &Value) -> Vec<String> {
+    let Value::Array(items) = docs else { return Vec::new() };
+    let named = items
+        .windows(2)
+        .filter(|pair| texts(&pair[0]) == ["token"])
+        .flat_map(|pair| texts(&pair[1]));
+    named.chain(items.iter().flat_map(options_in)).collect()
+}
+
+#[test]
+fn every_option_that_a_server_describes_has_a_generator_or_a_reason() {
+    let words = |line: &str| -> Vec<String> {
+        line.split([' ', '(', ')', '[', ']', '/']).map(str::to_uppercase).collect()
+    };
+    let generators: Vec<_> = generators_with_rare_forms().into_iter().map(words).collect();
+    let excused: Vec<_> =
+        OPTIONS_WITHOUT_GENERATOR.iter().flat_map(|(names, _)| words(names)).collect();
+    let mut missing = Vec::new();
+    for version in [RedisOptions::redis7, RedisOptions::redis8, RedisOptions::valkey] {
+        let server = version(RedisServer::options()).start();
+        let mut client = server.client();
+        for name in texts(&ask(&mut client, "COMMAND LIST FILTERBY ACLCAT write")) {
+            let command = name.split('|').next().unwrap().to_uppercase();
+            let own: Vec<_> =
+                generators.iter().filter(|words| words.contains(&command)).flatten().collect();
+            // Another test demands a reason for a command without any generator.
+            if own.is_empty() {
+                continue;
+            }
+            let options = options_in(&ask(&mut client, &format!("COMMAND DOCS {name}")));
+            assert!(command != "SET" || options.contains(&"KEEPTTL".to_owned()), "{options:?}");
+            let unknown = options.into_iter().map(|option| option.to_uppercase());
+            let unknown =
+                unknown.filter(|option| !own.contains(&option) && !excused.contains(option));
+            missing.extend(unknown.map(|option| format!("{name} {option}")));
+        }
+    }
+    assert_eq!(missing, [""; 0]);
+}
+
 #[test]
 fn a_backup_only_trusts_forms_that_have_generators() {
-    let generated =
-        format!("TIME LASTID ENTRIESREAD NUMBER {}", generators_with_module(true, true).join(" "));
+    let generated = format!("NUMBER {OF_MODULE} {}", generators_with_rare_forms().join(" "));
     let words = |text: &str| {
         let words = text.split(|it: char| !it.is_ascii_alphabetic() && !".-".contains(it));
         std::collections::BTreeSet::from_iter(words.map(str::to_uppercase))

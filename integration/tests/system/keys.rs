@@ -1,12 +1,17 @@
 //! Imports and backups: as parts of a site, and in `keys/` with plain products.
 
 mod backups;
+mod busy_servers;
 mod forks;
 mod imports;
+mod object_storage;
 mod omissions;
+mod recoveries;
 mod safeguards;
 mod site_import;
 mod sources;
+mod trials;
+mod unusual_sources;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -28,7 +33,7 @@ use crate::clients::{ask, exchange, words};
 use crate::commands::Family;
 use crate::judge::check_moment;
 use crate::plan::Rows;
-use crate::round::{check_old_keys, may_lose_old_keys};
+use crate::round::{check_old_keys, in_old_database, may_lose_old_keys, old_keys};
 pub(crate) use site_import::import;
 
 /// What a managed service permits.
@@ -125,6 +130,19 @@ impl Plain {
     fn refuse(&self, line: &str, part: &str) {
         let text = self.admin(line).unwrap_err();
         assert!(text.contains(part), "{text}");
+    }
+
+    /// The kinds of the current problems and warnings.
+    fn findings(&self) -> Vec<String> {
+        let product = self.dashboard.product().unwrap();
+        let details = product["details"].as_array().unwrap();
+        details.iter().map(|finding| finding["kind"].as_str().unwrap().to_owned()).collect()
+    }
+
+    #[track_caller]
+    fn assert_finding(&self, kind: &str, is_expected: bool) {
+        let findings = self.findings();
+        assert_eq!(findings.iter().any(|found| found == kind), is_expected, "{findings:?}");
     }
 
     /// The reply of the proxy.
@@ -232,6 +250,21 @@ fn repeat_while(mut work: impl FnMut() + Send, happening: impl FnOnce()) {
     });
 }
 
+/// A writer returns as soon as the load has begun, and creates each saved key that it does not find.
+fn load_beside_writer(product: &Plain, rows: &Rows, load: &str) {
+    let mut client = in_old_database(product.proxy.client());
+    let mut keys = old_keys(rows).into_iter().cycle();
+    let mut has_begun = false;
+    let write = || {
+        let key = keys.next().unwrap();
+        has_begun |= client.text(&["EXISTS", &key]).starts_with("-LOADING");
+        if has_begun {
+            client.command(&["SET", &key, "wrong", "NX"]);
+        }
+    };
+    repeat_while(write, || product.expect(&format!("{load} --exclusive"), "keys were loaded"));
+}
+
 /// Loads the backup of a site into another product, and checks that it shows one moment.
 pub(crate) fn check_backup(rows: &Rows, dir: &Path, start: SystemTime, ledgers: &[Ledger]) {
     // Redis 8 has the types and the commands of all others, except for one of Valkey that is replicated as DEL.
@@ -244,7 +277,17 @@ pub(crate) fn check_backup(rows: &Rows, dir: &Path, start: SystemTime, ledgers: 
     if rows.has("compression=on") {
         product.configure_proxy(COMPRESSION);
     }
-    product.expect(&format!("keys load {}", dir.display()), "keys were loaded");
+    let load = format!("keys load {}", dir.display());
+    if rows.has("client:workers") {
+        load_beside_writer(&product, rows, &load);
+    } else {
+        product.expect(&load, "keys were loaded");
+    }
+    if rows.has("client:large-values|client:commands") {
+        let scratch = options.start();
+        let check = format!("keys check {} --load-into {}", dir.display(), scratch.addr());
+        product.expect(&check, "the restore is proven");
+    }
     if !may_lose_old_keys(rows) {
         check_old_keys(rows, product.proxy.client());
     }

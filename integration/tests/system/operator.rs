@@ -21,7 +21,8 @@ const PATIENCE: Duration = Duration::from_secs(12);
 pub(crate) const LOOK_PERIOD: Duration = Duration::from_millis(200);
 
 /// Problems that only report an option of the site, a loss, or the keys that were kept because of it. The round judges these.
-const REPORTS: [&str; 4] = ["evicting_replica", "lost_data", "kept_keys", "keys_without_slots"];
+const REPORTS: [&str; 5] =
+    ["failed_backup", "evicting_replica", "lost_data", "kept_keys", "keys_without_slots"];
 
 /// Moves take whole quarters of the slots.
 pub(crate) const QUARTER: usize = routing::SLOTS / 4;

@@ -44,7 +44,7 @@ fn has_time_to_live(old_key: &str) -> bool {
     !old_key.ends_with('7')
 }
 
-fn in_old_database(mut client: RawClient) -> RawClient {
+pub(crate) fn in_old_database(mut client: RawClient) -> RawClient {
     ask(&mut client, &format!("SELECT {OLD_DATABASE}"));
     client
 }
@@ -383,7 +383,12 @@ fn check_leftovers(site: &Site, round: &Round) -> ControlFlow<()> {
                 .parse::<usize>()
                 .unwrap()
         };
-        let sizes = Vec::from_iter(site.primaries().into_iter().map(size));
+        // The primary of an emptied group may return with an old snapshot, and an empty replica proves no loss.
+        let owners = site.owners();
+        let counts = |at: &usize| {
+            !restarts_with_less(&round.rows) || owners.contains(&(at / site.group_size()))
+        };
+        let sizes = Vec::from_iter(site.primaries().into_iter().filter(counts).map(size));
         if sizes.iter().sum::<usize>() == old_keys(&site.rows).len() {
             Ok(ControlFlow::Continue(()))
         } else {

@@ -34,6 +34,9 @@ pub(crate) fn status(import: &ImportReport) -> String {
     }));
     lines.push(match import.serves_reads {
         true => "clients: can read; writes are refused until `import finish`".to_owned(),
+        false if import.phase == ImportPhase::Following => {
+            "clients: get LOADING until `import finish`".to_owned()
+        }
         false => "clients: get LOADING until all keys are copied".to_owned(),
     });
     let reason = import.restart_reason.as_ref().filter(|it| import.error.as_ref() != Some(it));

@@ -42,11 +42,7 @@ pub(crate) fn status(report: &ProductReport, has_colours: bool) -> String {
             report.leader
         ));
     }
-    if let Some(time) =
-        report.last_backup.and_then(|it| UNIX_EPOCH.checked_add(Duration::from_secs(it)))
-    {
-        text.push_str(&format!("\nlast backup of the keys: {}\n", admin_api::times::rfc3339(time)));
-    }
+    text.push_str(&super::backups::status(report));
     let effect = match report.failover.as_str() {
         "on" if !report.sentinels.is_empty() => {
             "without effect: the Sentinels replace dead primaries"

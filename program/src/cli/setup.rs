@@ -39,6 +39,9 @@ pub(crate) struct SetupArgs {
     /// acknowledged write, and writes are slower [default: everysec]
     #[arg(long, value_name = "WHEN")]
     pub(crate) fsync: Option<Fsync>,
+    /// A file with the variables of restic, such as `RESTIC_REPOSITORY=s3:URL`. Each backup is then copied there
+    #[arg(long, value_name = "FILE")]
+    pub(crate) restic: Option<PathBuf>,
     /// The program of the servers [default: redis]
     #[arg(long, value_name = "NAME")]
     pub(crate) server: Option<Program>,

@@ -50,9 +50,18 @@ async fn run_async(
 ) -> Result<(), Failure> {
     if let AdminCommand::Product(command) = &args.command {
         let dashboard = match command {
-            // It sends no request.
-            ProductCommand::Keys { command: KeysCommand::Check { .. } } => {
-                config::DashboardConfig::default().admin_addr.parse().map_err(anyhow::Error::new)?
+            // It needs no dashboard. Only a trial restore reports its result to one.
+            ProductCommand::Keys { command: KeysCommand::Check(check) } => {
+                if check.load_into.is_some()
+                    && let Ok(addr) = target::dashboard(args, config.as_ref()).await
+                {
+                    addr
+                } else {
+                    config::DashboardConfig::default()
+                        .admin_addr
+                        .parse()
+                        .map_err(anyhow::Error::new)?
+                }
             }
             _ => target::dashboard(args, config.as_ref()).await?,
         };
@@ -65,7 +74,7 @@ async fn run_async(
         )
         .await;
     }
-    run_for_proxy(args, config).await
+    Box::pin(run_for_proxy(args, config)).await
 }
 
 async fn run_for_proxy(args: &AdminArgs, config: Option<Config>) -> Result<(), Failure> {

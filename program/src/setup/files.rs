@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use anyhow::Result;
+use net::replica_buffer::ReplicaBufferLimit;
 
-use super::Host;
 use super::site::{Fsync, Machine, Program, Site};
+use super::{Host, restic};
 
 /// The content of each file, by its path in the directory.
 pub(super) type Files = BTreeMap<String, String>;
@@ -170,6 +171,15 @@ fn balancer(site: &Site, values: &Values) -> Result<String> {
     Ok(text)
 }
 
+/// For `server.conf`. The default limits end the snapshot of a large server after a few seconds of writes.
+fn replica_buffer(memory: u64) -> String {
+    let megabytes = (memory / 4).max(ReplicaBufferLimit::default().hard) >> 20;
+    format!(
+        "# The changes that wait while a replica, a move or a backup receives a snapshot.\n\
+         client-output-buffer-limit replica {megabytes}mb 0 0\n"
+    )
+}
+
 fn of_machine(
     site: &Site,
     Machine { host, identity }: &Machine,
@@ -182,6 +192,8 @@ fn of_machine(
     local.extend(has_etcd.then(|| "keyway-etcd.service".to_owned()));
     let (local, timer) = (local.join(" "), backup_time.map_or("", |_| " keyway-backup.timer"));
     let etcd = if has_etcd { " etcd" } else { "" };
+    let restic_variables = if backup_time.is_some() { site.restic.as_ref() } else { None };
+    let restic = if restic_variables.is_some() { " restic" } else { "" };
     let values = values.with([
         ("HOST", host.bracketed()),
         ("BARE_HOST", host.to_string()),
@@ -189,7 +201,7 @@ fn of_machine(
         ("BIND", host.listening().to_string()),
         ("UNITS", format!("{local} keyway-serve.service{timer}")),
         ("LOCAL_UNITS", local),
-        ("PROGRAMS", values.fill("keyway @SERVER@-server @SERVER@-cli") + etcd),
+        ("PROGRAMS", values.fill("keyway @SERVER@-server @SERVER@-cli") + etcd + restic),
         ("BEFORE_START", if site.is_cache { WITHOUT_SNAPSHOT } else { PARKED_START }.to_owned()),
         ("BACKUP_TIME", backup_time.unwrap_or_default().to_owned()),
     ]);
@@ -210,6 +222,7 @@ fn of_machine(
     if site.has_failover_settings() {
         server_settings += QUICK_CRASH;
         server_settings += MANY_CLIENTS;
+        server_settings += &replica_buffer(site.memory);
         if !site.is_cache {
             settings += PATIENT_FAILOVER;
         }
@@ -232,12 +245,15 @@ fn of_machine(
     }
     let timer = "etc/systemd/system/keyway-backup.timer.d/setup.conf";
     templates.extend(backup_time.map(|_| (timer, template!("keyway-backup-timer.conf"))));
-    let others = [
+    let mut others = vec![
         ("etc/keyway/keyway.toml", settings),
         ("etc/keyway/server.conf", server_settings),
         ("etc/keyway/ca.crt", site.authority.clone()),
         ("etc/keyway/own.crt", identity.certificate.clone()),
         ("etc/keyway/own.key", identity.key.clone()),
     ];
+    if let Some(variables) = restic_variables {
+        others.push(("etc/keyway/backup.env", restic::environment(variables, &site.name)));
+    }
     templates.into_iter().map(|(path, text)| (path, values.fill(text))).chain(others).collect()
 }

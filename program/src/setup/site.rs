@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use config::BackendUrl;
 use serde::{Deserialize, Serialize};
 
-use super::Host;
+use super::{Host, restic};
 use crate::cli::SetupArgs;
 
 /// A site keeps the format in which it was created, and with it the settings that `setup` has written for it.
@@ -50,6 +50,9 @@ pub(super) struct Site {
     /// `None`: the default of the servers, or what an operator has written into their settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) fsync: Option<Fsync>,
+    /// The variables with which restic copies each backup, one on each line.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) restic: Option<String>,
     pub(super) balancers: Vec<Host>,
     /// The URLs of servers that have their own passwords.
     pub(super) existing: Vec<String>,
@@ -98,6 +101,7 @@ impl Site {
             is_cache: args.cache,
             program: Program::Redis,
             fsync: None,
+            restic: None,
             balancers: vec!["127.0.0.1".parse().map_err(anyhow::Error::msg)?],
             existing: Vec::new(),
             server_password: password()?,
@@ -161,6 +165,10 @@ impl Site {
             "a cache saves nothing, so --fsync has no effect"
         );
         self.fsync = args.fsync.or(self.fsync);
+        if let Some(file) = &args.restic {
+            ensure!(!self.is_cache, "a cache has no backups, so --restic has no effect");
+            self.restic = Some(restic::read(file).context("--restic")?);
+        }
         if !args.balancer.is_empty() && args.balancer != self.balancers {
             self.balancers.clone_from(&args.balancer);
             self.machines.iter_mut().for_each(|machine| machine.identity.certificate.clear());

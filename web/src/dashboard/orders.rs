@@ -50,6 +50,7 @@ fn response(answer: OrderResult) -> HttpResponse {
         OrderResult::RulePlan(plan) => reply::json(&plan),
         OrderResult::Flaws(flaws) => reply::json(&flaws),
         OrderResult::Layout(layout) => reply::json(&layout),
+        OrderResult::Reachable(keys) => reply::json(&keys),
         OrderResult::Moment(moment) => reply::json(&moment),
         OrderResult::Hold(hold) => reply::json(&hold),
         OrderResult::Facts(facts) => reply::json(&facts),

@@ -28,7 +28,7 @@ macro_rules! script {
     };
 }
 
-const FILES: [File; 18] = [
+const FILES: [File; 19] = [
     File {
         name: "dashboard.css",
         content_type: "text/css; charset=utf-8",
@@ -45,6 +45,7 @@ const FILES: [File; 18] = [
     script!("memory.js"),
     script!("notices.js"),
     script!("import.js"),
+    script!("backups.js"),
     script!("overview.js"),
     script!("placement.js"),
     script!("product.js"),

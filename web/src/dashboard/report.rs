@@ -157,6 +157,7 @@ pub(super) fn report(
         import: overview.import.clone(),
         is_import_finished: overview.is_import_finished,
         last_backup: overview.last_backup_ms.map(|time| time / 1000),
+        backups: overview.backups.clone(),
         events: overview.events.iter().rev().cloned().collect(),
     };
     set_problems(&mut report, overview.problems.iter().map(problem).collect());

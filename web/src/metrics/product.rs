@@ -39,6 +39,12 @@ metrics! {
     RESTART_TIME: Gauge, "keyway_product_restart_loss_timestamp_seconds", ["group"], "When the primary last came back with less data while no other server had it, in seconds since 1970.";
     RESTART_LOSS: Gauge, "keyway_product_restart_lost_keys", ["group"], "How many fewer keys it had then. Absent if it had as many, but older ones.";
     BACKUP_AGE: Gauge, "keyway_product_backup_age_seconds", [], "Age of the last complete backup of the keys. Absent if there is none.";
+    BACKUP_KEYS: Gauge, "keyway_product_backup_keys", [], "Keys in that backup.";
+    BACKUP_BYTES: Gauge, "keyway_product_backup_bytes", [], "Size of its files.";
+    BACKUP_DURATION: Gauge, "keyway_product_backup_duration_seconds", [],
+        "How long its command has run.";
+    RESTORE_AGE: Gauge, "keyway_product_restore_age_seconds", [],
+        "Age of the last proven restore of a backup. Absent if there is none.";
     IMPORT_LAG: Gauge, "keyway_product_import_lag_seconds", [], "Age of the oldest change of a source that an import has not applied. Absent unless it follows.";
     PAUSED: Gauge, "keyway_product_migrations_paused", [], "1 while migrations are paused.";
     MIGRATED_KEYS: Gauge, "keyway_product_migration_keys", ["source", "target"], "Keys that a running migration has moved, without those that requests have moved.";
@@ -77,7 +83,8 @@ pub(crate) fn render(
         restarts(&mut text, product);
         proxies(&mut text, product);
         migrations(&mut text, product);
-        keys(&mut text, product);
+        backups(&mut text, product);
+        import(&mut text, product);
     }
     security.write(&mut text);
     text.finish()
@@ -225,10 +232,34 @@ fn proxies(text: &mut Exposition, product: &ProductReport) {
     }
 }
 
-fn keys(text: &mut Exposition, product: &ProductReport) {
-    let (now, mut age) =
-        (UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(), text.family(&BACKUP_AGE));
-    product.last_backup.inspect(|time| age.sample(&[], now.saturating_sub(*time)));
+fn backups(text: &mut Exposition, product: &ProductReport) {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let age = |time: u64| Duration::from_secs(now.saturating_sub(time));
+    let last = product.backups.last;
+    let counts = [
+        (&BACKUP_KEYS, last.map(|backup| backup.keys)),
+        (&BACKUP_BYTES, last.map(|backup| backup.bytes)),
+    ];
+    for (metric, count) in counts {
+        let mut family = text.family(metric);
+        if let Some(count) = count {
+            family.sample(&[], count);
+        }
+    }
+    let times = [
+        (&BACKUP_AGE, product.last_backup.map(age)),
+        (&RESTORE_AGE, product.backups.proven_restore.map(age)),
+        (&BACKUP_DURATION, last.map(|backup| Duration::from_millis(backup.duration_ms))),
+    ];
+    for (metric, time) in times {
+        let mut family = text.family(metric);
+        if let Some(time) = time {
+            family.sample(&[], time.as_secs_f64());
+        }
+    }
+}
+
+fn import(text: &mut Exposition, product: &ProductReport) {
     let (lag_ms, mut lag) =
         (product.import.as_ref().and_then(|it| it.lag_ms), text.family(&IMPORT_LAG));
     lag_ms.inspect(|ms| lag.sample(&[], Duration::from_millis(*ms).as_secs_f64()));

@@ -197,6 +197,7 @@ impl Registration {
             durability: Some(shared.in_sync.form().mode),
             access: Some(shared.in_sync.access()),
             expands_values: Some(shared.settings.config.compression != config::Compression::Off),
+            databases: u32::try_from(shared.settings.databases()).ok(),
             key_names: Some(shared.settings.config.key_names.to_string()),
             sightings: shared.in_sync.probes.sightings(),
             is_cut_off: state.is_cut_off,

@@ -175,6 +175,11 @@ kinds! {
             "A primary without persistence writes a snapshot file for each backup, move and new replica.",
             "Nothing yet. After a restart it loads that file, so deleted keys and old values return.",
             "Set `repl-diskless-sync yes`, and delete the file.";
+        SmallReplicaBuffer = "small_replica_buffer",
+            "The `client-output-buffer-limit replica` of a primary is below a sixteenth of its \
+             data.",
+            "Nothing yet. With many writes, a new replica or a move never gets a whole snapshot.",
+            "Raise the limit to a quarter of the data, on all servers of the group.";
         TooFewReplicas = "too_few_replicas",
             "A replica demands more replicas than it would have as the primary.",
             "Nothing yet. After a failover, writes fail with NOREPLICAS.",
@@ -253,10 +258,24 @@ kinds! {
             "An import cannot follow its sources.",
             "Writes are refused, and reads fail or return old values.",
             "Correct the cause that the problem names, and it continues. `keyway admin import cancel` gives it up, and deletes all keys of the product.";
+        ExclusiveLoad = "exclusive_load",
+            "`keys load --exclusive` runs, or has failed.",
+            "Requests for keys get LOADING.",
+            "Wait for the load, or repeat it. `keyway admin keys open` opens the product with \
+             the keys that it has.";
         NoBackup = "no_backup",
             "Backups of the keys are scheduled, but none has succeeded.",
             "Nothing.",
             "Start the job of the backup now, and read its output.";
+        FailedBackup = "failed_backup",
+            "The last backup of the keys has failed, or is incomplete.",
+            "Nothing.",
+            "Correct the cause that the problem names, and start the job of the backup again.";
+        FailedRestore = "failed_restore",
+            "A backup could not be loaded into a scratch server, or differed there.",
+            "Nothing yet. A real restore would probably fail in the same way.",
+            "Correct the cause that the problem names, and run `keyway admin keys check \
+             DIRECTORY --load-into HOST:PORT`.";
     }
     "Proxies" {
         SilentProxy = "silent_proxy",

@@ -64,6 +64,8 @@ pub(crate) enum Document {
     Import,
     /// The time of the last backup of the keys.
     Backup,
+    /// Its size, and the last failures.
+    BackupStatus,
     /// The `repl-diskless-sync-delay` of the primaries on which a backup may have changed it.
     SyncDelays,
     /// The generations that the product has had.
@@ -96,6 +98,7 @@ impl Document {
             Self::Access => "access",
             Self::Import => "import",
             Self::Backup => "backup",
+            Self::BackupStatus => "backup-status",
             Self::SyncDelays => "sync-delays",
             Self::Generations => "generations",
             Self::NewerProxies => "newer",

@@ -79,6 +79,8 @@ pub struct ProductOverview {
     pub is_import_finished: bool,
     /// The moment of the last backup of the keys, in milliseconds since 1970.
     pub last_backup_ms: Option<u64>,
+    /// More about the last backups.
+    pub backups: admin_api::backups::BackupStatus,
     /// The last failovers, the oldest one first.
     pub failovers: Vec<FailoverRecord>,
 }

@@ -74,6 +74,7 @@ impl Leader {
         let failovers = store.load_optional(Document::Failovers).await?;
         let maintained = store.load_optional(Document::Maintenance).await?;
         let backup = store.load_optional(Document::Backup).await?;
+        let backup_status = store.load_optional(Document::BackupStatus).await?;
         let delays = store.load_optional(Document::SyncDelays).await?;
         // Only a document that was read can be replaced.
         store.load_document(Document::ConfirmedRules).await?;
@@ -96,7 +97,7 @@ impl Leader {
             operations: Operations {
                 migrations: Rc::new(Migrations::restore(shared(), migrations)),
                 imports: Rc::new(Imports::restore(shared(), import)),
-                backups: Rc::new(Backups::restore(shared(), backup)),
+                backups: Rc::new(Backups::restore(shared(), backup, backup_status)),
                 usage: Usage::new(shared(), Rc::clone(&observer)),
                 members,
                 rule_turn: Rc::default(),
@@ -184,10 +185,7 @@ impl Leader {
         problems.extend(problems::of_documents(control));
         problems.extend(self.operations.migrations.problems());
         problems.extend(self.operations.imports.problem());
-        if control.settings.expects_backups && self.operations.backups.last_backup.get().is_none() {
-            let text = "backups of the keys are scheduled, but none has succeeded: start their job now, and read its output";
-            problems.push(Problem::new(ProblemKind::NoBackup, text).warning());
-        }
+        problems.extend(self.operations.backups.problems());
         problems.extend(
             sentinels::problem(control).map(|text| Problem::new(ProblemKind::Sentinels, text)),
         );
@@ -239,6 +237,7 @@ impl Leader {
             import: self.operations.imports.shown(),
             is_import_finished: self.operations.imports.is_finished(),
             last_backup_ms: self.operations.backups.last_backup.get(),
+            backups: self.operations.backups.status.borrow().clone(),
             failovers: self.control.losses.records(),
         }
     }

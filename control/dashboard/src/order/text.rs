@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use admin_api::backups::BackupNote;
 use routing::placement::{PlacementRule, RuleReplacement};
 
 use super::{KeysResult, Order, RESTORE_TEXT};
@@ -101,6 +102,15 @@ fn of_keys(order: &Order) -> String {
         Order::ReleaseKeys { result: Some(KeysResult::Loaded(keys)), .. } => {
             format!("load {keys} keys")
         }
+        Order::CloseKeys { .. } => "close the product for a load".to_owned(),
+        Order::OpenKeys { .. } => "open the product after a load".to_owned(),
+        Order::NoteBackup { note: BackupNote::Restored } => {
+            "prove the restore of a backup".to_owned()
+        }
+        Order::NoteBackup { note: BackupNote::RestoreFailed(_) } => {
+            "report a failed trial restore".to_owned()
+        }
+        Order::NoteBackup { .. } => "report a failed backup".to_owned(),
         Order::StartImport { sources, .. } => {
             format!("import {}", Vec::from_iter(sources.iter().map(ToString::to_string)).join(", "))
         }

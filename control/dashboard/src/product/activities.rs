@@ -41,6 +41,8 @@ pub enum Activity {
     Save,
     /// A command loads keys.
     Load,
+    /// A load has closed the product for clients. Its command may have ended.
+    ClosedForLoad,
 }
 
 /// Something that is about to begin.
@@ -56,6 +58,8 @@ pub(crate) enum Operation {
     Import,
     Save,
     Load,
+    /// A backup without a reservation and a hold. Its command finds out if slots have switched.
+    BestEffortSave,
     /// The next step of an import, a save or a load.
     KeyStep,
     /// The mode for durable writes stops being `off`.
@@ -71,14 +75,16 @@ pub(crate) enum Operation {
 impl Operation {
     /// The table of conflicts (INVARIANT O-1). Each row names all activities, so a new one needs a decision in each.
     fn waits_for(self, activity: Activity, product: &Product) -> bool {
-        use Activity::{CleanUp, Import, Load, Move, MoveByKey, Promotion, RuleChange, Save};
+        use Activity::{
+            CleanUp, ClosedForLoad, Import, Load, Move, MoveByKey, Promotion, RuleChange, Save,
+        };
         match self {
             Self::Move => match activity {
-                RuleChange | Import | Save | Load => true,
+                RuleChange | Import | Save | Load | ClosedForLoad => true,
                 Move | MoveByKey { .. } | CleanUp | Promotion(_) => false,
             },
             Self::RuleChange => match activity {
-                Move | MoveByKey { .. } | CleanUp | Import | Save | Load => true,
+                Move | MoveByKey { .. } | CleanUp | Import | Save | Load | ClosedForLoad => true,
                 Promotion(group) => product.used_groups().contains(&group),
                 // It completes that one first.
                 RuleChange => false,
@@ -86,29 +92,35 @@ impl Operation {
             Self::PlannedPromotion(own) => match activity {
                 Promotion(group) => group == own,
                 MoveByKey { source, target, .. } => source == own || target == own,
-                Move | CleanUp | RuleChange | Import | Save | Load => false,
+                Move | CleanUp | RuleChange | Import | Save | Load | ClosedForLoad => false,
             },
             Self::GroupChange(own) => activity == Promotion(own),
             Self::Import | Self::Save | Self::Load | Self::KeyStep => match activity {
                 Move | MoveByKey { .. } | RuleChange => true,
                 Promotion(group) => product.used_groups().contains(&group),
                 Import | Load => self != Self::KeyStep,
+                // A load may continue an earlier one.
+                ClosedForLoad => matches!(self, Self::Import | Self::Save),
                 Save => matches!(self, Self::Import | Self::Load),
                 CleanUp => false,
+            },
+            Self::BestEffortSave => match activity {
+                MoveByKey { .. } | RuleChange | Import | Load | ClosedForLoad => true,
+                Move | CleanUp | Promotion(_) | Save => false,
             },
             // Keys may be leaving their servers without a confirmation.
             Self::DurableWrites => match activity {
                 MoveByKey { source, has_arrived, .. } => source != 0 && !has_arrived,
                 RuleChange => product.used_groups().range(1..).count() > 1,
-                Move | CleanUp | Promotion(_) | Import | Save | Load => false,
+                Move | CleanUp | Promotion(_) | Import | Save | Load | ClosedForLoad => false,
             },
             Self::StateBackup => match activity {
                 Promotion(_) | RuleChange => true,
-                Move | MoveByKey { .. } | CleanUp | Import | Save | Load => false,
+                Move | MoveByKey { .. } | CleanUp | Import | Save | Load | ClosedForLoad => false,
             },
             Self::Restore { is_later } => match activity {
                 Move | MoveByKey { .. } | RuleChange | Promotion(_) => true,
-                Import | Save | Load => !is_later,
+                Import | Save | Load | ClosedForLoad => !is_later,
                 CleanUp => false,
             },
         }
@@ -119,7 +131,7 @@ impl Activity {
     /// Whether it ends without an operator, so that a refused request can be repeated.
     #[must_use]
     pub fn ends_by_itself(self) -> bool {
-        self != Self::Import
+        !matches!(self, Self::Import | Self::ClosedForLoad)
     }
 
     /// What a new leader does with it.
@@ -129,12 +141,17 @@ impl Activity {
             Self::Move | Self::Import => "begins again",
             Self::RuleChange | Self::Promotion(_) => "is completed or undone",
             Self::Save | Self::Load => "is reserved again by its command",
+            Self::ClosedForLoad => "stays until its command or an operator opens the product",
         }
     }
 
     /// The end of a refusal.
     pub(super) fn advice(self) -> &'static str {
-        if self.ends_by_itself() { LATER } else { "finish or cancel it first" }
+        match self {
+            Self::Import => "finish or cancel it first",
+            Self::ClosedForLoad => "let it end, repeat it, or run `keyway admin keys open --yes`",
+            _ => LATER,
+        }
     }
 }
 
@@ -155,6 +172,7 @@ impl fmt::Display for Activity {
             Self::Promotion(group) => write!(f, "group {group} promotes a replica"),
             Self::Save => write!(f, "keys are being saved"),
             Self::Load => write!(f, "keys are being loaded"),
+            Self::ClosedForLoad => write!(f, "a load has closed the product"),
         }
     }
 }
@@ -180,7 +198,13 @@ impl Product {
             self.groups().filter(|group| group.promoting.state != PromotingState::Nothing);
         all.extend(promoting.map(|group| Activity::Promotion(group.id)));
         all.extend(self.placement.next.is_some().then_some(Activity::RuleChange));
-        all.extend((!self.access.is_open()).then_some(Activity::Import));
+        if !self.access.is_open() {
+            all.insert(if self.is_load_exclusive {
+                Activity::ClosedForLoad
+            } else {
+                Activity::Import
+            });
+        }
         all
     }
 
@@ -218,7 +242,10 @@ impl Product {
                 && *new != self.placement)
                 .then_some(Operation::RuleChange),
             ProductChange::Access(new) => {
-                (self.access.is_open() && !new.is_open()).then_some(Operation::Import)
+                // The load has its reservation already.
+                let operation =
+                    if self.is_load_exclusive { Operation::KeyStep } else { Operation::Import };
+                (self.access.is_open() && !new.is_open()).then_some(operation)
             }
             ProductChange::Durability(new) => (self.durability.mode.is_off() && !new.mode.is_off())
                 .then_some(Operation::DurableWrites),
@@ -252,6 +279,10 @@ mod tests {
         let slot = &mut product.slots[0];
         match activity {
             Activity::Import => product.access = ClientAccess::Loading,
+            Activity::ClosedForLoad => {
+                product.access = ClientAccess::Loading;
+                product.is_load_exclusive = true;
+            }
             Activity::Move => slot.action.state = ActionState::Pending,
             Activity::MoveByKey { target, .. } => {
                 (slot.action.state, slot.action.target_id) = (ActionState::Migrating, target);
@@ -269,23 +300,25 @@ mod tests {
 
     #[test]
     fn each_operation_waits_for_the_activities_of_its_row() {
-        use Activity::{CleanUp, Import, Load, Move, Promotion, RuleChange, Save};
-        let columns = [Move, BY_KEY, CleanUp, RuleChange, Promotion(1), Import, Save, Load];
+        use Activity::{CleanUp, ClosedForLoad, Import, Load, Move, Promotion, RuleChange, Save};
+        let columns =
+            [Move, BY_KEY, CleanUp, RuleChange, Promotion(1), Import, Save, Load, ClosedForLoad];
         for (operation, row) in [
-            (Operation::Move, "...x.xxx"),
-            (Operation::RuleChange, "xxx.xxxx"),
-            (Operation::PlannedPromotion(1), ".x..x..."),
-            (Operation::PlannedPromotion(3), "........"),
-            (Operation::GroupChange(1), "....x..."),
-            (Operation::GroupChange(2), "........"),
-            (Operation::Import, "xx.xxxxx"),
-            (Operation::Save, "xx.xxx.x"),
-            (Operation::Load, "xx.xxxxx"),
-            (Operation::KeyStep, "xx.xx..."),
-            (Operation::DurableWrites, ".x.x...."),
-            (Operation::StateBackup, "...xx..."),
-            (Operation::Restore { is_later: false }, "xx.xxxxx"),
-            (Operation::Restore { is_later: true }, "xx.xx..."),
+            (Operation::Move, "...x.xxxx"),
+            (Operation::RuleChange, "xxx.xxxxx"),
+            (Operation::PlannedPromotion(1), ".x..x...."),
+            (Operation::PlannedPromotion(3), "........."),
+            (Operation::GroupChange(1), "....x...."),
+            (Operation::GroupChange(2), "........."),
+            (Operation::Import, "xx.xxxxxx"),
+            (Operation::Save, "xx.xxx.xx"),
+            (Operation::Load, "xx.xxxxx."),
+            (Operation::BestEffortSave, ".x.x.x.xx"),
+            (Operation::KeyStep, "xx.xx...."),
+            (Operation::DurableWrites, ".x.x....."),
+            (Operation::StateBackup, "...xx...."),
+            (Operation::Restore { is_later: false }, "xx.xxxxxx"),
+            (Operation::Restore { is_later: true }, "xx.xx...."),
         ] {
             assert_eq!(product_with(None).admit(operation), Ok(()));
             for (activity, mark) in columns.into_iter().zip(row.chars()) {

@@ -9,7 +9,7 @@ use admin_api::problems::ProblemKind;
 use net::tls::Validity;
 use transfer::{CLOCK_DIFFERENCE_MAX, megabytes};
 
-use self::clients::low_client_memory;
+use self::clients::{low_client_memory, small_replica_buffer};
 use self::restarts::{failed_rewrite, fast_sync, old_snapshot};
 use super::profile::{Disk, Profile};
 use super::server_state::ServerState;
@@ -18,7 +18,7 @@ use super::server_state::ServerState;
 const EXPIRY_SECONDS: u64 = 14 * 24 * 3600;
 
 /// The kinds of the problems that are flaws.
-pub const FLAW_KINDS: [ProblemKind; 16] = [
+pub const FLAW_KINDS: [ProblemKind; 17] = [
     ProblemKind::UnknownSentinel,
     ProblemKind::ExpiringCertificate,
     ProblemKind::FailingDisk,
@@ -31,6 +31,7 @@ pub const FLAW_KINDS: [ProblemKind; 16] = [
     ProblemKind::FastSync,
     ProblemKind::OldSnapshot,
     ProblemKind::LowClientMemory,
+    ProblemKind::SmallReplicaBuffer,
     ProblemKind::TooFewReplicas,
     ProblemKind::ReplicationPort,
     ProblemKind::FixedRole,
@@ -122,6 +123,7 @@ pub(crate) fn flaws(server: Server<'_>, role: Role<'_>, demands: Demands) -> Vec
             flaws.extend(fast_sync(server, demands.replicas));
             flaws.extend(old_snapshot(server));
             flaws.extend(low_client_memory(server));
+            flaws.extend(small_replica_buffer(server));
         }
         Role::Replica(primary) => {
             flaws.extend(own_flaws(server, demands));

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use net::migrate::ServerMemory;
+use net::replica_buffer::{REPLICA_BUFFER_SETTING, ReplicaBufferLimit};
 use net::tls::Validity;
 
 use super::server_state::{ServerInfo, version};
@@ -12,8 +13,16 @@ use super::server_state::{ServerInfo, version};
 pub(crate) const DISKLESS_FIELD: &str = "repl-diskless-sync";
 
 /// The settings that are fields under their own names.
-pub(crate) const COMPARED_SETTINGS: [&str; 7] =
-    [EVENTS, DATABASES, VALUE_LIMIT, SAVE_POINTS, ON_SIGTERM, SYNC_REPLICAS_MAX, CLIENT_MEMORY];
+pub(crate) const COMPARED_SETTINGS: [&str; 8] = [
+    EVENTS,
+    DATABASES,
+    VALUE_LIMIT,
+    SAVE_POINTS,
+    ON_SIGTERM,
+    SYNC_REPLICAS_MAX,
+    CLIENT_MEMORY,
+    REPLICA_BUFFER_SETTING,
+];
 pub(crate) const DISK_SETTINGS: [&str; 2] = [STOPS_WRITES, IGNORES_DISK];
 
 const EVENTS: &str = "notify-keyspace-events";
@@ -64,6 +73,8 @@ pub(crate) struct Profile {
     pub(crate) value_bytes_max: Option<u64>,
     /// Above this size of all buffers, it closes its largest clients. `None` without such a limit.
     pub(crate) client_memory_max: Option<u64>,
+    /// `None` if it refuses CONFIG.
+    pub(crate) replica_buffer: Option<ReplicaBufferLimit>,
     pub(crate) indexes: BTreeSet<String>,
     pub(crate) sentinels: Option<u64>,
     pub(crate) disk: Disk,
@@ -98,6 +109,7 @@ impl Profile {
             databases: number(DATABASES),
             value_bytes_max: number(VALUE_LIMIT),
             client_memory_max: text(CLIENT_MEMORY).and_then(|text| client_memory(text, memory)),
+            replica_buffer: text(REPLICA_BUFFER_SETTING).and_then(ReplicaBufferLimit::parse),
             indexes: text(INDEXES_FIELD)
                 .and_then(|json| serde_json::from_str(json).ok())
                 .unwrap_or_default(),

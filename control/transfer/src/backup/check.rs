@@ -48,6 +48,9 @@ impl KeyFiles {
             }
             file.remark(&mut remarks);
         }
+        if let Some(manifest) = &self.manifest {
+            manifest.remark_on_gaps(|_| true, &mut remarks);
+        }
         self.remark_on_strays(&counter.strays, &mut remarks);
         Ok((counter.keys, remarks))
     }

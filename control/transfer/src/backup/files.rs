@@ -12,11 +12,12 @@ use std::rc::Rc;
 use admin_api::SlotSet;
 use command::Args;
 use flate2::bufread::MultiGzDecoder;
-use rdb::{Checksum, RdbError, SnapshotReader, Visitor};
+use rdb::{Checksum, RdbError, RdbFormat, SnapshotReader, Visitor};
 use resp::request::{Framed, RequestFramer, Span};
 use routing::KeySpace;
 use routing::placement::Placement;
 
+use super::check::KeyCounter;
 use super::manifest::{MANIFEST_NAME, Manifest, SavedFile};
 use super::remarks::{Remarks, Weight};
 use crate::copy::changes::{framer, number};
@@ -54,6 +55,12 @@ impl Part {
 }
 
 impl KeyFiles {
+    /// About the number of their keys. 0: only reading them would tell.
+    #[must_use]
+    pub fn keys(&self) -> u64 {
+        self.manifest.as_ref().map_or(0, |manifest| manifest.keys)
+    }
+
     /// The directory of a backup, or RDB files.
     ///
     /// # Errors
@@ -191,9 +198,10 @@ impl SnapshotFile {
                       is gzip",
                 ))
             }
-            Err(ref error @ RdbError::Unsupported { ref key, .. }) => {
-                Err(self.file.error(position, &format!("the key `{}`: {error}", key_text(key))))
-            }
+            Err(
+                ref error @ (RdbError::Unsupported { ref key, .. }
+                | RdbError::Indivisible { ref key }),
+            ) => Err(self.file.error(position, &format!("the key `{}`: {error}", key_text(key)))),
             Err(error) => Err(self.file.error(position, &error)),
             // A command, or the time before it.
             Ok(()) if matches!(self.reader.extras().trailer, Some(b'*' | b'#')) => {
@@ -205,6 +213,13 @@ impl SnapshotFile {
             }
             Ok(()) => Ok(has_more),
         }
+    }
+
+    /// The format of a file.
+    pub(super) fn format_of(part: &Part) -> Result<RdbFormat, TransferError> {
+        let mut file = Self::open(part)?;
+        file.read(&mut KeyCounter::default())?;
+        Ok(file.reader.format())
     }
 
     /// Adds what a load leaves out. Call it at the end.

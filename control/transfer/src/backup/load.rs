@@ -37,7 +37,7 @@ const PUBLISHED_MAX: usize = 1000;
 /// What happens to keys and function libraries that the product has already.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Existing {
-    /// Nothing is loaded. Keys that clients create after the check stay.
+    /// Nothing is loaded. Keys that clients create after the check stay, and are named.
     #[default]
     Refuse,
     /// They stay.
@@ -112,7 +112,7 @@ impl KeyLoad {
                 && (databases.is_empty() || databases.contains(&database))
                 && (patterns.is_empty() || patterns.iter().any(|it| glob_matches(it, key)))
         });
-        let writer = LoadWriter::new(targets, options.existing == Existing::Replace, now);
+        let writer = LoadWriter::new(targets, options.existing, now);
         let (libraries, commands) = Default::default();
         Ok(Self {
             files,

@@ -16,14 +16,15 @@ use serde::{Deserialize, Serialize};
 /// Its name in the directory of a backup.
 pub const MANIFEST_NAME: &str = "manifest.json";
 
-const FORMAT: u64 = 2;
+/// Format 3 is only for backups with `best_effort`, which earlier versions would take for complete ones.
+pub(super) const FORMAT: u64 = 3;
 pub(super) const VALUES: &str = "as stored on the servers: compressed values stay compressed";
 
 const BYTES_MAX: u64 = 8 << 20;
 
 /// The oldest format for a backup with these rules. Joins are new in format 2.
 pub(super) fn format_for(rules: &[PlacementRule]) -> u64 {
-    if rules.iter().any(PlacementRule::is_join) { FORMAT } else { 1 }
+    if rules.iter().any(PlacementRule::is_join) { 2 } else { 1 }
 }
 
 /// See the module.
@@ -36,6 +37,9 @@ pub struct Manifest {
     pub time_ms: u64,
     /// How long clients have waited for it.
     pub held_ms: u64,
+    /// The keys in its snapshots. 0 in backups before 0.5.0.
+    #[serde(default)]
+    pub keys: u64,
     pub(super) values: String,
     /// The placement rules at that time.
     pub rules: Vec<PlacementRule>,
@@ -46,6 +50,34 @@ pub struct Manifest {
     /// The keys whose recorded changes a load may not repeat exactly.
     #[serde(default)]
     pub untested: NamedKeys,
+    /// Set if its groups have no common moment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub best_effort: Option<BestEffort>,
+}
+
+/// What a backup of `keys save --best-effort` lacks, beside a common moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BestEffort {
+    /// The slots of the groups that were not saved.
+    #[serde(default, skip_serializing_if = "SlotSet::is_empty")]
+    pub missing: SlotSet,
+    /// Why each of them was not.
+    pub omissions: Vec<String>,
+}
+
+impl BestEffort {
+    /// What the backup lacks, in words.
+    #[must_use]
+    pub fn text(&self) -> String {
+        if self.missing.is_empty() {
+            return "its groups have no common moment".to_owned();
+        }
+        format!(
+            "it lacks slots {}, and its groups have no common moment ({})",
+            self.missing,
+            self.omissions.join("; ")
+        )
+    }
 }
 
 /// The files of a group. Only the keys of its slots count.
@@ -59,6 +91,9 @@ pub(super) struct SavedGroup {
     pub(super) changes: SavedFile,
     #[serde(default)]
     pub(super) modules: Modules,
+    /// Its primary was a Valkey. False in backups before 0.5.0.
+    #[serde(default)]
+    pub(super) is_valkey: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,11 +141,24 @@ impl Manifest {
             return Err(format!("`{}` is not the name of a file", name.escape_debug()));
         }
         let mut slots = Vec::from_iter(manifest.groups.iter().flat_map(|it| it.slots.iter()));
+        slots.extend(manifest.best_effort.iter().flat_map(|lacks| lacks.missing.iter()));
         slots.sort_unstable();
         match slots.into_iter().eq(routing::KeySpace::Codis.slots()) {
             true => Ok(manifest),
             false => Err("it is damaged: its groups do not have each slot once".to_owned()),
         }
+    }
+
+    /// Whether a load of it gives all keys of one moment.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.untested.count == 0 && self.best_effort.is_none()
+    }
+
+    /// Whether one of the saved servers is known to be a Valkey.
+    #[must_use]
+    pub fn has_valkey(&self) -> bool {
+        self.groups.iter().any(|group| group.is_valkey)
     }
 
     /// The names of the other files of the backup.
@@ -147,7 +195,7 @@ mod tests {
         assert_eq!(Manifest::parse(FIRST.as_bytes()).unwrap().bytes(), 10);
         assert!(Manifest::parse(format!("\u{feff}{FIRST}").as_bytes()).is_ok());
         for (old, new, expected) in [
-            (r#""format":1"#, r#""format":3"#, "it has format 3"),
+            (r#""format":1"#, r#""format":4"#, "it has format 4"),
             ("group-1.rdb", "../group-1.rdb", "not the name of a file"),
             ("0-1023", "1-1023", "each slot once"),
             ("}}]}", "}}", "line 3"),

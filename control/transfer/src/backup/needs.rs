@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use admin_api::keys::KeyFacts;
+use routing::SlotId;
 
 use super::manifest::Manifest;
 use super::remarks::{Remarks, Weight};
 use crate::modules::{Modules, listed};
 
 impl Manifest {
-    fn modules(&self) -> Modules {
+    pub(super) fn modules(&self) -> Modules {
         let all = || self.groups.iter().map(|group| &group.modules);
         Modules {
             names: all().flat_map(|it| it.names.clone()).collect(),
@@ -42,6 +43,15 @@ impl Manifest {
             (!indexes.is_empty()).then(|| format!("the search indexes {}", listed(&indexes))),
         ];
         all.into_iter().flatten().collect()
+    }
+
+    /// Adds what a backup of `--best-effort` lacks. `is_wanted` says whether the keys of a slot are loaded.
+    pub(super) fn remark_on_gaps(&self, is_wanted: impl Fn(SlotId) -> bool, remarks: &mut Remarks) {
+        if let Some(lacks) = &self.best_effort {
+            let weight =
+                if lacks.missing.iter().any(is_wanted) { Weight::Loss } else { Weight::Warning };
+            remarks.add(weight, format!("the backup is incomplete: {}", lacks.text()));
+        }
     }
 
     /// Adds what a product with these groups lacks.

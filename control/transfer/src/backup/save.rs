@@ -2,15 +2,15 @@
 //!
 //! Normally all primaries fork at the moment of the backup, and the files of changes are empty. Otherwise the moment is chosen as
 //! soon as every primary has begun its snapshot, so the changes are those of a few seconds. Files end in
-//! [`PARTIAL`] until all of them are complete and checked, and the manifest comes last.
+//! `.partial` until all of them are complete and checked, and the manifest comes last.
 //!
 //! Bounds: one read of each primary in memory.
 
+mod best_effort;
+
 use std::cell::{Cell, RefCell};
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::fs::File;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use admin_api::keys::{KeyFacts, KeyGroup, KeyLayout, KeyMoment, StreamPosition};
 use command::Args;
 use futures_util::future::try_join_all;
 use net::client::info_field;
-use rdb::{Checksum, SnapshotReader};
+use rdb::{Checksum, Extras, SnapshotReader};
 use routing::BackendAddr;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -27,8 +27,9 @@ use super::changed::check_replayable;
 use super::check::KeyCounter;
 use super::files::ChangeFile;
 use super::manifest::{MANIFEST_NAME, Manifest, SavedFile, SavedGroup, VALUES, format_for};
+use super::partial_file::{PartialFile, of_file};
 use super::tested::add_untested;
-use crate::copy::link::{ReplicaLink, Wanted};
+use crate::copy::link::{Content, ReplicaLink, Wanted};
 use crate::copy::source::{ServerVersion, position_in};
 use crate::error::{NamedKeys, TransferError, failed, unfit};
 use crate::key_transfer::KeyTransfer;
@@ -37,55 +38,11 @@ use crate::observer::Unobserved;
 use crate::request::TransferContext;
 use crate::server::{ServerConn, ServerError};
 
-const PARTIAL: &str = ".partial";
-
 /// The limit for the position of a primary. Clients wait meanwhile.
 const POSITION_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Longer than a dashboard holds the slots.
 const FORK_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// A file that is deleted unless it is kept.
-struct PartialFile {
-    file: File,
-    path: PathBuf,
-    name: String,
-}
-
-impl PartialFile {
-    fn create(directory: &Path, name: String) -> Result<Self, TransferError> {
-        let path = directory.join(format!("{name}{PARTIAL}"));
-        let file = File::options().write(true).create_new(true).mode(0o600).open(&path);
-        Ok(Self { file: file.map_err(|error| of_file(&path, &error))?, path, name })
-    }
-
-    fn write(&mut self, bytes: &[u8]) -> Result<(), TransferError> {
-        self.file.write_all(bytes).map_err(|error| of_file(&self.path, &error))
-    }
-
-    fn keep(&self) -> Result<(), TransferError> {
-        let kept = self
-            .file
-            .sync_all()
-            .and_then(|()| fs::rename(&self.path, self.path.with_file_name(&self.name)));
-        kept.map_err(|error| of_file(&self.path, &error))
-    }
-
-    fn saved(&self, bytes: u64, checksum: u64) -> SavedFile {
-        SavedFile { name: self.name.clone(), bytes, crc64: format!("{checksum:016x}") }
-    }
-}
-
-impl Drop for PartialFile {
-    fn drop(&mut self) {
-        // It has another name if it is kept.
-        let _ = fs::remove_file(&self.path);
-    }
-}
-
-fn of_file(path: &Path, error: &io::Error) -> TransferError {
-    unfit(format!("`{}`: {error}", path.display()))
-}
 
 /// What the groups of one attempt share.
 struct Attempt<'a> {
@@ -111,13 +68,17 @@ struct GroupLink {
 }
 
 impl GroupLink {
-    async fn connect(group: &KeyGroup, context: &TransferContext) -> Result<Self, TransferError> {
+    async fn connect(
+        group: &KeyGroup,
+        context: &TransferContext,
+        content: Content,
+    ) -> Result<Self, TransferError> {
         let transfer = KeyTransfer::inbound(None, group, context, Rc::new(Unobserved))?;
         let addr = transfer.request.target.clone();
         let mut conn = transfer.connect(&addr).await?;
         let (version, modules) =
             (ServerVersion::of(&mut conn).await?, Modules::of(&mut conn).await?);
-        let link = ReplicaLink::connect(&transfer, &addr, &version).await?;
+        let link = ReplicaLink::connect(&transfer, &addr, &version, content).await?;
         Ok(Self { group: group.clone(), addr, version, modules, link })
     }
 
@@ -127,6 +88,15 @@ impl GroupLink {
             error => unfit(format!("{error}; a backup needs the commands PSYNC and REPLCONF")),
         })
     }
+}
+
+/// How the snapshots of a backup get a common moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SaveMethod {
+    /// All primaries fork during [`KeySave::fork`].
+    Forks,
+    /// They fork when they like, and their changes until the moment are recorded.
+    Changes,
 }
 
 /// One attempt to save all groups.
@@ -144,9 +114,14 @@ impl KeySave {
     pub async fn connect(
         layout: &KeyLayout,
         context: &TransferContext,
+        method: SaveMethod,
     ) -> Result<Self, TransferError> {
-        let links =
-            try_join_all(layout.groups.iter().map(|it| GroupLink::connect(it, context))).await?;
+        let content = match method {
+            SaveMethod::Forks => Content::SnapshotOnly,
+            SaveMethod::Changes => Content::SnapshotAndChanges,
+        };
+        let links = layout.groups.iter().map(|group| GroupLink::connect(group, context, content));
+        let links = try_join_all(links).await?;
         Ok(Self { layout: layout.clone(), links, is_forked: false })
     }
 
@@ -172,7 +147,7 @@ impl KeySave {
         Ok(())
     }
 
-    /// Saves all groups in an empty directory, and returns the number of keys in their snapshots, too. `mark` returns the moment
+    /// Saves all groups in an empty directory. `mark` returns the moment
     /// of [`Self::fork`], or chooses one. `progress` gets the keys so far. After an error, or if it is dropped, the directory is empty again.
     ///
     /// # Errors
@@ -183,11 +158,9 @@ impl KeySave {
         facts: Option<KeyFacts>,
         mark: impl Future<Output = Result<KeyMoment, String>>,
         progress: &dyn Fn(u64),
-    ) -> Result<(Manifest, u64), TransferError> {
+    ) -> Result<Manifest, TransferError> {
         let Self { layout, links, is_forked } = self;
-        let (begun, moment, keys, files, untested) = Default::default();
-        let attempt =
-            Attempt { directory, is_forked, begun, moment, keys, progress, files, untested };
+        let attempt = Attempt::new(directory, is_forked, progress);
         let marked = async {
             let _ = attempt.begun.subscribe().wait_for(|count| *count == layout.groups.len()).await;
             let moment = mark.await.map_err(failed)?;
@@ -203,46 +176,82 @@ impl KeySave {
             product_name,
             time_ms,
             held_ms,
+            keys: attempt.keys.get(),
             values: VALUES.to_owned(),
             rules,
             groups,
             facts,
             untested: attempt.untested.take(),
+            best_effort: None,
         };
-        let mut last = PartialFile::create(directory, MANIFEST_NAME.to_owned())?;
-        last.write(
-            &serde_json::to_vec_pretty(&manifest).map_err(|error| unfit(error.to_string()))?,
-        )?;
-        let synced = || {
-            File::open(directory).and_then(|it| it.sync_all()).map_err(|it| of_file(directory, &it))
-        };
-        let files = attempt.files.take();
-        // A full disk may only show now, and no file has its name yet.
-        files
-            .iter()
-            .try_for_each(|it| it.file.sync_all().map_err(|error| of_file(&it.path, &error)))?;
-        files.iter().try_for_each(PartialFile::keep)?;
-        synced().and_then(|()| last.keep()).and_then(|()| synced())?;
-        Ok((manifest, attempt.keys.get()))
+        attempt.finish(&manifest)?;
+        Ok(manifest)
     }
 }
 
-impl Attempt<'_> {
+impl<'a> Attempt<'a> {
+    fn new(directory: &'a Path, is_forked: bool, progress: &'a dyn Fn(u64)) -> Self {
+        Self {
+            directory,
+            is_forked,
+            begun: watch::Sender::default(),
+            moment: watch::Sender::default(),
+            keys: Cell::new(0),
+            progress,
+            files: RefCell::default(),
+            untested: RefCell::default(),
+        }
+    }
+
+    /// Gives the files their names, and writes the manifest.
+    fn finish(&self, manifest: &Manifest) -> Result<(), TransferError> {
+        let directory = self.directory;
+        let mut last = PartialFile::create(directory, MANIFEST_NAME.to_owned())?;
+        last.write(
+            &serde_json::to_vec_pretty(manifest).map_err(|error| unfit(error.to_string()))?,
+        )?;
+        let sync_directory = || {
+            let synced = File::open(directory).and_then(|opened| opened.sync_all());
+            synced.map_err(|error| of_file(directory, &error))
+        };
+        let files = self.files.take();
+        // A full disk may only show now, and no file has its name yet.
+        for file in &files {
+            file.file.sync_all().map_err(|error| of_file(&file.path, &error))?;
+        }
+        files.iter().try_for_each(PartialFile::keep)?;
+        sync_directory()?;
+        last.keep()?;
+        sync_directory()
+    }
+
     async fn save(&self, index: usize, mut link: GroupLink) -> Result<SavedGroup, TransferError> {
         if !self.is_forked {
             link.request().await?;
         }
-        let GroupLink { ref group, ref addr, version, modules, mut link } = link;
+        let GroupLink { ref group, ref addr, version, mut modules, mut link } = link;
         self.begun.send_modify(|count| *count += 1);
-        let snapshot = self.save_snapshot(&mut link, group).await?;
+        let (snapshot, extras) = self.save_snapshot(&mut link, group).await?;
         let (file, bytes) = self.save_changes(&mut link, index, group).await?;
         drop(link);
+        // Redis 8 has a module even if no key uses it. Recorded changes may use any.
+        let uses_modules = extras.has_module_values || extras.keys_with_metadata > 0 || bytes > 0;
+        if !uses_modules && modules.indexes.is_empty() {
+            modules.names.clear();
+        }
         let mut changes = ChangeFile::open(&file.path, None)?;
         let check = |args: &Args<'_>| check_replayable(args, addr, version.redis);
         add_untested(&mut changes, &mut self.untested.borrow_mut(), check)?;
         let changes = file.saved(bytes, changes.checksum());
         self.files.borrow_mut().push(file);
-        Ok(SavedGroup { id: group.id, slots: group.slots.clone(), snapshot, changes, modules })
+        Ok(SavedGroup {
+            id: group.id,
+            slots: group.slots.clone(),
+            snapshot,
+            changes,
+            modules,
+            is_valkey: version.valkey.is_some(),
+        })
     }
 
     /// It is also read, so that a file which no load could read is not taken for a backup.
@@ -250,7 +259,7 @@ impl Attempt<'_> {
         &self,
         link: &mut ReplicaLink,
         group: &KeyGroup,
-    ) -> Result<SavedFile, TransferError> {
+    ) -> Result<(SavedFile, Extras), TransferError> {
         let mut file = PartialFile::create(self.directory, format!("group-{}.rdb", group.id))?;
         let (mut reader, mut checksum, mut bytes) =
             (SnapshotReader::default(), Checksum::default(), 0);
@@ -268,7 +277,7 @@ impl Attempt<'_> {
             if is_last {
                 let saved = file.saved(bytes, checksum.value());
                 self.files.borrow_mut().push(file);
-                return Ok(saved);
+                return Ok((saved, reader.extras()));
             }
         }
     }

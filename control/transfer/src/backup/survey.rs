@@ -5,12 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::mem::take;
+use std::rc::Rc;
 
 use admin_api::keys::KeyFacts;
 use net::client::info_field;
 use net::migrate::ServerMemory;
 use rdb::{KeyHeader, RdbError, RdbFormat, ValuePart, Visitor};
 use resp::value::Value;
+use routing::BackendAddr;
 use serde::Serialize;
 
 use super::changed::{ChangedKeys, Libraries};
@@ -22,7 +24,7 @@ use crate::copy::proof::lacked_by;
 use crate::copy::{KeyId, Route};
 use crate::error::{NamedKeys, TransferError, key_text, named, unfit};
 use crate::functions::libraries;
-use crate::memory::{megabytes, room_for_copy};
+use crate::memory::{CACHE_ADVICE, KeyLimit, megabytes, room_for_copy};
 use crate::modules::Modules;
 use crate::server::ANSWER_TIMEOUT;
 use crate::trial::staging_key;
@@ -33,6 +35,9 @@ const DEADLINE_BYTES: u64 = 32;
 
 /// What a member needs in a set that the target cannot keep packed.
 const MEMBER_BYTES: u64 = 56;
+
+/// What the skip list of a large sorted set adds for each member.
+const SCORED_BYTES: u64 = 48;
 
 /// The limits for the values of modules that are tried.
 const TRIAL_BYTES_MAX: usize = 1 << 20;
@@ -60,6 +65,12 @@ pub struct LoadPlan {
     /// One of the existing keys, or a library that the product has in another version.
     #[serde(skip)]
     conflict: Option<String>,
+    /// A value is too large for the limits of its group, or for a load. Other refusals depend on the version of the group.
+    #[serde(skip)]
+    pub has_oversized_value: bool,
+    /// The highest database that gets keys.
+    #[serde(skip)]
+    last_database: Option<u32>,
 }
 
 /// A key that a load would write.
@@ -78,11 +89,16 @@ struct Survey<'a> {
     changed: &'a ChangedKeys,
     now: u64,
     target: usize,
+    /// The address of each target, and the longest string that it accepts.
+    limits: Vec<(BackendAddr, KeyLimit)>,
     /// The members of the current key that are written one by one.
     members: u64,
+    /// Like `members`, for a sorted set.
+    scored: u64,
     found: Vec<Found>,
     /// The keys that their targets cannot store, and why.
     refused: Vec<(KeyId, String)>,
+    has_oversized_value: bool,
     /// The commands that not all servers have, for each target.
     commands: BTreeSet<(usize, Vec<u8>)>,
     samples: Samples,
@@ -105,6 +121,13 @@ impl Visitor for Survey<'_> {
     }
 
     fn visit(&mut self, key: &KeyHeader, part: ValuePart<'_>) {
+        if let Some((addr, limit)) = self.limits.get(self.target)
+            && limit.is_exceeded_by(part.longest_string())
+        {
+            let reason = limit.refusal(addr, part.longest_string());
+            self.refused.push(((key.database, key.name.clone()), reason));
+            self.has_oversized_value = true;
+        }
         if let ValuePart::Payload(payload) = part
             && payload.len() <= TRIAL_BYTES_MAX
             && let Some(id) = rdb::module_type(payload)
@@ -115,8 +138,10 @@ impl Visitor for Survey<'_> {
                 .or_insert_with(|| (named(key.database, &key.name), payload.to_vec()));
         }
         self.members += u64::from(matches!(part, ValuePart::Member(_)));
+        self.scored += u64::from(matches!(part, ValuePart::Scored { .. }));
         let ValuePart::End { bytes, has_field_deadlines } = part else { return };
-        let bytes = bytes.max(take(&mut self.members) * MEMBER_BYTES);
+        let bytes = bytes.max(take(&mut self.members) * MEMBER_BYTES)
+            + take(&mut self.scored) * SCORED_BYTES;
         if has_field_deadlines {
             self.commands.insert((self.target, b"hpexpireat".to_vec()));
         }
@@ -141,6 +166,7 @@ impl Visitor for Survey<'_> {
 
     fn gives_up(&mut self, key: &KeyHeader, reason: &RdbError) -> bool {
         self.refused.push(((key.database, key.name.clone()), reason.to_string()));
+        self.has_oversized_value |= matches!(reason, RdbError::Indivisible { .. });
         true
     }
 
@@ -169,6 +195,30 @@ impl KeyLoad {
         facts: Option<&KeyFacts>,
         progress: &dyn Fn(u64),
     ) -> Result<LoadPlan, TransferError> {
+        let mut plan = self.check_for_trial(progress).await?;
+        if let Some(manifest) = &Rc::clone(&self.files).manifest {
+            let mut groups = Vec::new();
+            for target in &mut self.writer.targets {
+                groups.push(Modules::of(&mut target.conn).await?);
+            }
+            manifest.compare(facts, &groups, &mut plan.remarks);
+        }
+        if let Some(text) =
+            facts.zip(plan.last_database).and_then(|(facts, last)| facts.unselectable(last))
+        {
+            plan.remarks.add(Weight::Warning, text);
+        }
+        Ok(plan)
+    }
+
+    /// Like [`Self::check`], without what only the clients of a product need: its settings and search indexes.
+    ///
+    /// # Errors
+    /// Those of [`Self::check`].
+    pub async fn check_for_trial(
+        &mut self,
+        progress: &dyn Fn(u64),
+    ) -> Result<LoadPlan, TransferError> {
         let (files, mut totals) = (self.files.clone(), Totals::default());
         totals.hashes = (files.manifest.is_none() && files.parts.len() > 1).then(BTreeSet::new);
         for target in &mut self.writer.targets {
@@ -176,11 +226,10 @@ impl KeyLoad {
         }
         totals.plan.remarks = files.remarks_on_changes()?;
         if let Some(manifest) = &files.manifest {
-            let mut groups = Vec::new();
-            for target in &mut self.writer.targets {
-                groups.push(Modules::of(&mut target.conn).await?);
-            }
-            manifest.compare(facts, &groups, &mut totals.plan.remarks);
+            let targets = &self.writer.targets;
+            let is_wanted =
+                |slot| targets.iter().any(|target| target.transfer.request.slots.contains(slot));
+            manifest.remark_on_gaps(is_wanted, &mut totals.plan.remarks);
         }
         for part in &files.parts {
             self.survey(part, &mut totals, progress).await?;
@@ -192,13 +241,16 @@ impl KeyLoad {
         } else if !self.options.takes_all() && plan.bytes == 0 && plan.expired == 0 {
             return Err(unfit("no key of the files matches `--match` and `--database`".to_owned()));
         }
+        plan.last_database =
+            totals.targets.iter().filter_map(|(_, needed, _)| needed.last()).max().copied();
         for (target, (_, databases, bytes)) in self.writer.targets.iter_mut().zip(totals.targets) {
             let (addr, info) = (target.conn.addr().clone(), target.conn.info("memory").await?);
             if let Some(last) = databases.last()
                 && let Some(reply) = refusal_of(&mut target.conn, *last).await?
             {
                 return Err(unfit(format!(
-                    "keys are in database {last}, but {addr} answers `SELECT {last}` by `{reply}`"
+                    "keys are in database {last}, but {addr} answers `SELECT {last}` by \
+                     `{reply}`: raise its `databases`, or choose others with `--database`"
                 )));
             }
             let memory = ServerMemory::parse(&info);
@@ -207,16 +259,14 @@ impl KeyLoad {
             let room = room_for_copy(memory)
                 .or(machine.filter(|it| *it > 0).map(|it| it.saturating_sub(memory.used)));
             if let Some(room) = room.filter(|room| *room < bytes && !target.is_cache()) {
-                let advice = if memory.evicts {
-                    ". If it is a cache, confirm that with `--allow-eviction`"
-                } else {
-                    ""
-                };
-                return Err(unfit(format!(
+                let advice = if memory.evicts { CACHE_ADVICE } else { "" };
+                let text = format!(
                     "the keys do not fit into {addr}: they need about {}, and it has room for {}. Raise its `maxmemory`, or add groups{advice}",
                     megabytes(bytes),
                     megabytes(room)
-                )));
+                );
+                // It is only an estimate, and the load still ends before a server with `maxmemory` is full.
+                plan.remarks.add(Weight::Refusal, text);
             }
         }
         self.check_libraries(&mut plan).await?;
@@ -245,9 +295,17 @@ impl KeyLoad {
             changed: &changed,
             now: self.writer.now(),
             target: 0,
+            limits: self
+                .writer
+                .targets
+                .iter()
+                .map(|target| (target.conn.addr().clone(), target.limit))
+                .collect(),
             members: 0,
+            scored: 0,
             found,
             refused: Vec::new(),
+            has_oversized_value: false,
             commands,
             samples: Samples::new(),
             met,
@@ -291,6 +349,7 @@ impl KeyLoad {
             }
         }
         totals.plan.expired += survey.expired;
+        totals.plan.has_oversized_value |= survey.has_oversized_value;
         if self.options.takes_all() {
             self.libraries.0.append(&mut survey.libraries.0);
         }

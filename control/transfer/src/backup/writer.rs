@@ -17,6 +17,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::changed::Stage;
+use super::load::Existing;
 
 use crate::copy::changes::{arguments, number};
 use crate::copy::growth::Growth;
@@ -66,6 +67,8 @@ pub struct Loaded {
     pub keys: u64,
     /// Those that the product had, and has kept.
     pub kept: u64,
+    /// Those of them that clients have created since the check, although the load was to keep none.
+    pub overtaken: NamedKeys,
     /// Those whose deadlines have passed.
     pub expired: u64,
     /// The function libraries.
@@ -74,6 +77,32 @@ pub struct Loaded {
     pub evicted: u64,
     /// The keys that a group has refused. They are not loaded.
     pub failed: NamedKeys,
+}
+
+impl Loaded {
+    /// Counts the reply to the request that gives a key its name. Returns false if that has failed.
+    fn count_naming(
+        &mut self,
+        (database, name): &KeyId,
+        reply: &Value,
+        existing: Existing,
+    ) -> bool {
+        let is_taken = matches!(reply, Value::NullBulk | Value::Integer(0))
+            || reply.as_error().is_some_and(|text| text.starts_with("BUSYKEY"));
+        match reply {
+            _ if is_taken => {
+                self.kept += 1;
+                // A worker that returns early touches queues and counters first, and would silently reset them.
+                if existing == Existing::Refuse {
+                    self.overtaken.add(|| named(*database, name));
+                }
+            }
+            Value::Simple(_) | Value::Integer(1) => self.keys += 1,
+            Value::Error(text) if text == "ERR no such key" => self.expired += 1,
+            _ => return false,
+        }
+        true
+    }
 }
 
 /// Where a value is written.
@@ -121,7 +150,7 @@ pub(super) struct LoadWriter {
     /// For each target: the requests that are not sent yet, and those in flight.
     awaited: Vec<(Pipeline, Pipeline)>,
     pub(super) loaded: Loaded,
-    replaces: bool,
+    existing: Existing,
     /// The clock of a server at an instant.
     clock: (u64, Instant),
     /// The number of the staging name for the next value without changes that needs several requests.
@@ -138,7 +167,7 @@ pub(super) struct LoadWriter {
 }
 
 impl LoadWriter {
-    pub(super) fn new(targets: Vec<CopyTarget>, replaces: bool, now: u64) -> Self {
+    pub(super) fn new(targets: Vec<CopyTarget>, existing: Existing, now: u64) -> Self {
         let (awaited, clock) =
             (targets.iter().map(|_| Default::default()).collect(), (now, Instant::now()));
         let (loaded, with_fields, spans) = Default::default();
@@ -146,7 +175,7 @@ impl LoadWriter {
             targets,
             awaited,
             loaded,
-            replaces,
+            existing,
             clock,
             spare: 0,
             is_open: false,
@@ -155,6 +184,10 @@ impl LoadWriter {
             failed: BTreeSet::new(),
             spans,
         }
+    }
+
+    fn replaces(&self) -> bool {
+        self.existing == Existing::Replace
     }
 
     pub(super) fn now(&self) -> u64 {
@@ -341,13 +374,13 @@ impl LoadWriter {
                     .into_iter()
                     .chain(time.into_iter().flat_map(|it| [b"PXAT", it])),
             );
-            words.extend((!self.replaces).then_some(&b"NX"[..]));
+            words.extend((!self.replaces()).then_some(&b"NX"[..]));
         } else {
             words.extend([word(0), word(1), time.unwrap_or(b"0"), word(3)]);
             words.extend(
                 time.map(|_| &b"ABSTTL"[..])
                     .into_iter()
-                    .chain(self.replaces.then_some(&b"REPLACE"[..])),
+                    .chain(self.replaces().then_some(&b"REPLACE"[..])),
             );
         }
         self.push(at, word(1), &words, true);
@@ -369,10 +402,10 @@ impl LoadWriter {
         self.push(
             at,
             name,
-            &[if self.replaces { b"RENAME" } else { b"RENAMENX" }, &staged, name],
+            &[if self.replaces() { b"RENAME" } else { b"RENAMENX" }, &staged, name],
             true,
         );
-        if !self.replaces {
+        if !self.replaces() {
             self.push(at, name, &[b"DEL", &staged], false);
         }
     }
@@ -437,16 +470,7 @@ impl LoadWriter {
                 self.failed.insert(key);
                 continue;
             }
-            let count = match &reply {
-                _ if purpose != Purpose::Name => None,
-                Value::Simple(_) | Value::Integer(1) => Some(&mut self.loaded.keys),
-                Value::NullBulk | Value::Integer(0) => Some(&mut self.loaded.kept),
-                Value::Error(text) if text.starts_with("BUSYKEY") => Some(&mut self.loaded.kept),
-                Value::Error(text) if text == "ERR no such key" => Some(&mut self.loaded.expired),
-                _ => None,
-            };
-            if let Some(count) = count {
-                *count += 1;
+            if purpose == Purpose::Name && self.loaded.count_naming(&key, &reply, self.existing) {
                 continue;
             }
             match check_piece(target, &key, Some(&reply)) {

@@ -35,9 +35,11 @@ pub(crate) async fn fingerprint(
     conn: &mut ServerConn,
     key: &[u8],
 ) -> Result<Option<u64>, ServerError> {
-    let (kind, mut sum) = (conn.expect(&[b"TYPE", key]).await?, Sum::default());
-    sum.add(kind.as_str());
-    let read = match kind.as_str().unwrap_or_default() {
+    let kind = conn.expect(&[b"TYPE", key]).await?;
+    let kind = kind.as_str().ok_or_else(|| conn.odd("TYPE"))?;
+    let mut sum = Sum::default();
+    sum.add(kind);
+    let read = match kind {
         "none" => return Ok(None),
         "string" => add_ranges(conn, b"GETRANGE", key, PAGE_BYTES, &mut sum).await,
         "list" => add_ranges(conn, b"LRANGE", key, PAGE_ELEMENTS, &mut sum).await,
@@ -105,7 +107,7 @@ async fn add_scan(
                 }
             }
         }
-        cursor = next.as_bytes().unwrap_or(b"0").to_vec();
+        cursor = next.as_bytes().ok_or_else(|| conn.odd("SCAN"))?.to_vec();
         if cursor == b"0" {
             return Ok(());
         }
@@ -118,7 +120,7 @@ async fn add_stream(conn: &mut ServerConn, key: &[u8], sum: &mut Sum) -> Result<
     sum.add(text(field(&info, "last-generated-id")));
     add_ids(conn, &[b"XRANGE", key], &[b"COUNT"], sum).await?;
     let groups = conn.expect(&[b"XINFO", b"GROUPS", key]).await?;
-    for group in groups.as_array().unwrap_or_default() {
+    for group in groups.as_array().ok_or_else(|| conn.odd("XINFO"))? {
         let name = field(group, "name").and_then(Value::as_bytes).unwrap_or_default();
         sum.add((name, text(field(group, "last-delivered-id"))));
         add_ids(conn, &[b"XPENDING", key, name], &[], sum).await?;
@@ -137,7 +139,7 @@ async fn add_ids(
     loop {
         let reply =
             conn.expect(&[head, &[&first, b"+"], option, &[count.as_bytes()]].concat()).await?;
-        let entries = reply.as_array().unwrap_or_default();
+        let entries = reply.as_array().ok_or_else(|| conn.odd("XRANGE"))?;
         let mut last = None;
         for entry in entries {
             let Some([Value::Bulk(id), content, ..]) = entry.as_array() else { continue };

@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep};
 use super::Route;
 use super::changes::{has_no_effect, may_concern, number};
 use super::choice::is_temporary;
-use super::link::{ReplicaLink, Wanted};
+use super::link::{Content, ReplicaLink, Wanted};
 use super::records::CopyRecord;
 use super::source::{CopySource, Markers, Marking, Series, ServerVersion};
 use super::spool::Spool;
@@ -218,7 +218,9 @@ impl FeedReader {
     }
 
     async fn open(&self, wanted: Wanted<'_>) -> Result<ReplicaLink, ServerError> {
-        let mut link = ReplicaLink::connect(&self.transfer, &self.addr, &self.version).await?;
+        let content = Content::SnapshotAndChanges;
+        let mut link =
+            ReplicaLink::connect(&self.transfer, &self.addr, &self.version, content).await?;
         link.request(wanted).await.map(|()| link)
     }
 

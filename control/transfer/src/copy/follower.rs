@@ -193,7 +193,7 @@ impl Follower {
             match record {
                 CopyRecord::Value(piece) => {
                     self.phase = CopyPhase::Copying;
-                    self.replay.write(&piece, true);
+                    self.replay.write(&piece, true)?;
                 }
                 CopyRecord::Change { database, request } if self.transaction.is_some() => {
                     self.queue(database, unapplied.slice_ref(request)).await?;

@@ -27,6 +27,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::change_buffer::ChangeBuffer;
 use super::changes::framer;
 use super::source::ServerVersion;
 use crate::key_transfer::KeyTransfer;
@@ -60,9 +61,19 @@ pub(crate) enum Wanted<'p> {
     Rest(&'p StreamPosition),
 }
 
-/// See the module.
+/// What a server has to keep for a link.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Content {
+    /// The server buffers no changes, so its writes cannot end a long snapshot.
+    SnapshotOnly,
+    SnapshotAndChanges,
+}
+
+/// A connection on which a server sends a snapshot, its changes, or both.
 pub(crate) struct ReplicaLink {
     addr: BackendAddr,
+    /// `None` if the server buffers no changes for it.
+    buffer: Option<ChangeBuffer>,
     socket: Socket,
     /// The changes that have arrived, after the snapshot.
     pub(crate) unread: BytesMut,
@@ -86,6 +97,7 @@ impl ReplicaLink {
         transfer: &KeyTransfer,
         addr: &BackendAddr,
         version: &ServerVersion,
+        content: Content,
     ) -> Result<Self, ServerError> {
         let mut conn = transfer.connect(addr).await?;
         // Older servers wait for no replica.
@@ -105,11 +117,20 @@ impl ReplicaLink {
             // Otherwise Valkey 9 writes an old format, which lacks types. Valkey 7 refuses the option.
             conn.ask(&[b"REPLCONF", b"version", version.as_bytes()], SILENCE_MAX).await?;
         }
-        let (addr, socket, unread) = (conn.addr().clone(), conn.into_socket(), BytesMut::new());
+        // A Sentinel lists a reader with the port 0 as a dead replica for ever, but ignores one with an invalid port.
+        if has_sentinels(&mut conn).await? {
+            conn.ask(&[b"REPLCONF", b"listening-port", b"-1"], SILENCE_MAX).await?;
+        }
+        // Servers before Redis 6.2 refuse the option.
+        let skips_changes = content == Content::SnapshotOnly
+            && conn.ask(&[b"REPLCONF", b"rdb-only", b"1"], SILENCE_MAX).await?.as_error().is_none();
+        let buffer =
+            if skips_changes { None } else { ChangeBuffer::of(transfer, &mut conn).await? };
         Ok(Self {
-            addr,
-            socket,
-            unread,
+            addr: conn.addr().clone(),
+            buffer,
+            socket: conn.into_socket(),
+            unread: BytesMut::new(),
             framer: framer(),
             spans: Vec::new(),
             start: None,
@@ -156,7 +177,7 @@ impl ReplicaLink {
             self.unread.advance(used);
             match line {
                 Some(line) => return Ok(line),
-                None => self.receive().await?,
+                None => self.receive_snapshot().await?,
             }
         }
     }
@@ -190,8 +211,15 @@ impl ReplicaLink {
             if len > 0 || is_last {
                 return Ok((piece, is_last));
             }
-            self.receive().await?;
+            self.receive_snapshot().await?;
         }
+    }
+
+    /// Like [`Self::receive`], while the server buffers its changes. An overflow of that buffer gets its own error.
+    async fn receive_snapshot(&mut self) -> Result<(), ServerError> {
+        let Err(error) = self.receive().await else { return Ok(()) };
+        let Some(buffer) = &self.buffer else { return Err(error) };
+        Err(buffer.overflow(self.start.as_ref()).await.unwrap_or(error))
     }
 
     /// Adds to [`Self::unread`]. It may be cancelled if the link is dropped afterwards.
@@ -244,6 +272,12 @@ impl ReplicaLink {
     pub(crate) fn lost(&self, reason: &dyn Display) -> ServerError {
         ServerError::Unlinked { addr: self.addr.clone(), reason: reason.to_string() }
     }
+}
+
+async fn has_sentinels(conn: &mut ServerConn) -> Result<bool, ServerError> {
+    let reply = conn.ask(&[b"PUBSUB", b"NUMSUB", b"__sentinel__:hello"], SILENCE_MAX).await?;
+    let subscribers = reply.as_array().and_then(|pair| pair.get(1)?.as_integer());
+    Ok(subscribers.is_some_and(|count| count > 0))
 }
 
 async fn shuts_down(conn: &mut ServerConn) -> Result<bool, ServerError> {

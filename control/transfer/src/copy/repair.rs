@@ -230,12 +230,12 @@ impl Follower {
         while let Ok((CopyRecord::Value(piece), len)) = CopyRecord::decode(rest) {
             let mut piece = ValuePiece { key: name, ..piece };
             if let Some(staged) = staged.as_ref().filter(|_| piece.end.is_some()) {
-                replay.write(&ValuePiece { end: None, ..piece }, false);
+                replay.write(&ValuePiece { end: None, ..piece }, false)?;
                 begin(replay);
                 replay.write_request(key, &[b"RENAME", staged, name]);
                 piece.request = &[];
             }
-            replay.write(&piece, false);
+            replay.write(&piece, false)?;
             rest = rest.get(len..).unwrap_or_default();
         }
         if is_atomic {

@@ -129,8 +129,15 @@ impl Replay {
     }
 
     /// Adds a piece of a value. `is_counted`: it belongs to the snapshot.
-    pub(crate) fn write(&mut self, piece: &ValuePiece<'_>, is_counted: bool) {
-        let Some((index, target)) = self.target_of(piece.database, piece.key) else { return };
+    pub(crate) fn write(
+        &mut self,
+        piece: &ValuePiece<'_>,
+        is_counted: bool,
+    ) -> Result<(), TransferError> {
+        let Some((index, target)) = self.target_of(piece.database, piece.key) else {
+            return Ok(());
+        };
+        target.check_length(piece)?;
         target.growth += super::growth::Growth::of_piece(piece);
         if is_counted {
             target.copied.0 += u64::from(piece.end.is_some());
@@ -141,7 +148,7 @@ impl Replay {
             target.requests.push_encoded(piece.request);
             self.awaited.push((index, Awaited::Piece(key())));
         }
-        let Some(end) = piece.end else { return };
+        let Some(end) = piece.end else { return Ok(()) };
         if end.is_large && self.withheld.len() < WITHHELD_MAX {
             self.withheld.insert(key(), None);
         }
@@ -151,6 +158,7 @@ impl Replay {
         if let Some(deadline) = end.deadline {
             self.write_deadline(&key(), deadline);
         }
+        Ok(())
     }
 
     pub(crate) fn write_deadline(&mut self, key: &KeyId, deadline: u64) {

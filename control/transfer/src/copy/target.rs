@@ -13,13 +13,16 @@ use net::migrate::ServerMemory;
 use resp::value::Value;
 use tokio::time::Instant;
 
+use super::changes::arguments;
 use super::check_reply;
 use super::growth::Growth;
 use super::leftovers::owner::SwitchMark;
+use super::records::ValuePiece;
 use super::source::ServerVersion;
 use crate::confirm::{ReadReplicas, Replicated, Side};
-use crate::error::{TransferError, failed, unfit};
+use crate::error::{TransferError, failed, named, unfit};
 use crate::key_transfer::KeyTransfer;
+use crate::memory::KeyLimit;
 use crate::server::{Questions, ServerConn, ServerError};
 use crate::{functions, memory};
 
@@ -45,6 +48,7 @@ pub(crate) struct CopyTarget {
     pub(crate) transfer: KeyTransfer,
     pub(crate) conn: ServerConn,
     pub(crate) version: ServerVersion,
+    pub(crate) limit: KeyLimit,
     /// The requests that are not sent yet.
     pub(crate) requests: Questions,
     /// They are sent in a transaction.
@@ -75,6 +79,7 @@ impl CopyTarget {
         let mut target = Self {
             transfer: transfer.clone(),
             version: ServerVersion::of(&mut conn).await?,
+            limit: KeyLimit::of(&mut conn).await?,
             switch: SwitchMark::of_process(&conn.info("server").await?),
             conn,
             requests: Questions::new("copy"),
@@ -97,6 +102,25 @@ impl CopyTarget {
         let replies = self.conn.ask_all(&Questions::new("MULTI").in_transaction()).await?;
         self.has_transactions = replies.iter().all(|reply| reply.as_error().is_none());
         Ok(())
+    }
+
+    /// Fails for a piece with a string for which it would close the connection. Repeating the copy cannot help then.
+    pub(crate) fn check_length(&self, piece: &ValuePiece<'_>) -> Result<(), TransferError> {
+        if !self.limit.is_exceeded_by(piece.request.len()) {
+            return Ok(());
+        }
+        let mut spans = Vec::new();
+        let longest =
+            arguments(piece.request, &mut spans)?.iter().map(<[u8]>::len).max().unwrap_or(0);
+        if !self.limit.is_exceeded_by(longest) {
+            return Ok(());
+        }
+        Err(unfit(format!(
+            "{} cannot {}: {}",
+            named(piece.database, piece.key),
+            self.transfer.verb(),
+            self.limit.refusal(self.conn.addr(), longest)
+        )))
     }
 
     /// Whether it may evict keys for those that come from outside.
@@ -218,7 +242,17 @@ impl CopyTarget {
         let number = |text: &str| text.parse::<u64>().ok();
         let calls =
             |name| number(info_field(&info, name)?.strip_prefix("calls=")?.split(',').next()?);
-        let evictions = info_field(&info, "evicted_keys").and_then(number).unwrap_or(0);
+        let evictions = match info_field(&info, "evicted_keys").and_then(number) {
+            Some(count) => count,
+            None if !self.memory.evicts => 0,
+            None => {
+                return Err(unfit(format!(
+                    "{} may evict keys, and its INFO does not count them: set its \
+                     `maxmemory-policy` to `noeviction` until the keys are copied",
+                    self.conn.addr()
+                )));
+            }
+        };
         let flushes = FLUSHES.into_iter().filter_map(calls).sum();
         let mut before = *self.counts.get_or_insert((evictions, flushes));
         if self.is_cache() {

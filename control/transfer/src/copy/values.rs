@@ -230,6 +230,10 @@ pub(crate) fn refusal(transfer: &KeyTransfer, error: &RdbError) -> TransferError
                 transfer.verb()
             ),
         },
+        RdbError::Indivisible { key } => transfer.cannot_copy(format!(
+            "the key `{}` of {source} cannot be copied: {error}. Make it smaller, or delete it",
+            key_text(key)
+        )),
         RdbError::UnknownType { .. } | RdbError::TooLarge => {
             transfer.cannot_copy(format!("Keyway cannot read the snapshot of {source}: {error}"))
         }

@@ -8,8 +8,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use admin_api::keys::{ImportFeed, KeyComparison};
+use admin_api::keys::KeyComparison;
 use net::client::info_field;
+use net::probe::Database;
 use tokio::time::{Instant, sleep};
 
 use super::{KeyImport, ROUND_PAUSE, Source};
@@ -52,7 +53,14 @@ impl KeyImport {
             return Ok(Finish::Refused(outage));
         }
         if is_forced {
-            return self.take_last_changes().await;
+            let taken = self.take_last_changes().await?;
+            if self.sources.iter().any(Source::has_evictions) {
+                let text = "the product has evicted keys, so only a comparison shows that the \
+                            others \
+                            are right: stop the writers, and finish without --force";
+                return Ok(Finish::Refused(text.to_owned()));
+            }
+            return Ok(taken);
         }
         let mut before = self.wait_quietly().await?;
         if self.activities().await?.iter().zip(&before).any(|(now, before)| now.1 != before.1) {
@@ -68,7 +76,8 @@ impl KeyImport {
         // A key that two sources have had for a while leaves no other trace.
         let needs_values = self.is_pool
             || self.has_differed
-            || self.sources.iter().any(|it| it.feed == ImportFeed::None);
+            || self.sources.iter().any(Source::may_change_unseen)
+            || self.sources.iter().any(Source::has_evictions);
         if needs_values || !self.has_equal_counts().await? {
             let result = Box::pin(self.verify(progress)).await?;
             if result.differing > 0 {
@@ -149,34 +158,40 @@ impl KeyImport {
     /// # Errors
     /// In that case.
     pub async fn check_targets(&mut self) -> Result<(), TransferError> {
-        for target in self.sources.iter_mut().flat_map(|it| &mut it.follower.replay.targets) {
-            target.check().await?;
+        for source in &mut self.sources {
+            source.check_targets().await?;
         }
         Ok(())
     }
 
-    /// Whether both sides have as many keys without a deadline, in each database.
+    /// Whether both sides are known to have as many keys without a deadline, in each database.
     async fn has_equal_counts(&mut self) -> Result<bool, ServerError> {
-        let (mut sources, mut targets) = (BTreeMap::new(), BTreeMap::new());
+        let mut of_sources = Vec::new();
+        let mut of_targets = Vec::new();
         for (index, Source { follower, .. }) in self.sources.iter_mut().enumerate() {
-            add_counts(&mut sources, &follower.source.conn.info("keyspace").await?);
-            for target in follower.replay.targets.iter_mut().filter(|_| index == 0) {
-                add_counts(&mut targets, &target.conn.info("keyspace").await?);
+            of_sources.extend(follower.source.conn.keyspace().await?);
+            // All sources have the same targets.
+            if index == 0 {
+                for target in &mut follower.replay.targets {
+                    of_targets.extend(target.conn.keyspace().await?);
+                }
             }
         }
-        Ok(sources == targets)
+        let expected = lasting_keys(&of_sources);
+        Ok(expected.is_some() && expected == lasting_keys(&of_targets))
     }
 }
 
-fn add_counts(counts: &mut BTreeMap<String, u64>, info: &str) {
-    for (database, fields) in info.lines().filter_map(|line| line.split_once(':')) {
-        let number = |name| fields.split(',').find_map(|it| it.strip_prefix(name)?.parse().ok());
-        let lasting =
-            u64::saturating_sub(number("keys=").unwrap_or(0), number("expires=").unwrap_or(0));
+/// The keys without a deadline, by database. `None`: a server does not count them.
+fn lasting_keys(databases: &[Database]) -> Option<BTreeMap<u32, u64>> {
+    let mut counts = BTreeMap::new();
+    for database in databases {
+        let lasting = database.keys.saturating_sub(database.expiring?);
         if lasting > 0 {
-            *counts.entry(database.to_owned()).or_default() += lasting;
+            *counts.entry(database.index).or_default() += lasting;
         }
     }
+    Some(counts)
 }
 
 /// A sentence about the applications that use a server.

@@ -11,12 +11,12 @@ use std::rc::Rc;
 use admin_api::keys::StreamPosition;
 use net::Credentials;
 use net::client::{PROXY_FIELD, info_field};
-use net::probe::listed_replicas;
+use net::probe::{Database, listed_replicas};
 use routing::BackendAddr;
 use serde::{Deserialize, Serialize};
 
+use super::announced;
 use super::cluster::ClusterView;
-use super::{announced, key_count};
 use crate::copy::choice::is_temporary;
 use crate::error::{TransferError, failed, unfit};
 use crate::request::TransferContext;
@@ -99,7 +99,7 @@ pub(super) struct Origin {
     pub(super) run_id: String,
     pub(super) has_sync: bool,
     pub(super) cluster: Option<Rc<ClusterView>>,
-    keys: u64,
+    databases: Vec<Database>,
     history: String,
     /// Where its history has left an earlier one: at a promotion, or at a start from a snapshot.
     branch: Option<StreamPosition>,
@@ -121,6 +121,7 @@ pub struct Origins {
 struct Asked {
     conn: ServerConn,
     info: String,
+    databases: Vec<Database>,
 }
 
 impl Origins {
@@ -172,7 +173,17 @@ impl Origins {
     /// The keys of all primaries.
     #[must_use]
     pub fn keys(&self) -> u64 {
-        self.all.iter().map(|origin| origin.keys).sum()
+        self.databases().map(|database| database.keys).fold(0, u64::saturating_add)
+    }
+
+    /// The highest database in which one of them has keys.
+    #[must_use]
+    pub fn last_database(&self) -> Option<u32> {
+        self.databases().map(|database| database.index).max()
+    }
+
+    fn databases(&self) -> impl Iterator<Item = &Database> {
+        self.all.iter().flat_map(|origin| &origin.databases)
     }
 
     /// Fails if the product, with so many keys, may have changes that these primaries lack.
@@ -260,7 +271,7 @@ impl ImportSource {
             }
         };
         let given = self.primary_behind(&self.addr).await;
-        let is_in_use = |it: &Asked| *it.conn.addr() == self.addr && key_count(&it.info) > 0;
+        let is_in_use = |it: &Asked| *it.conn.addr() == self.addr && !it.databases.is_empty();
         let is_rival = given.as_ref().is_ok_and(is_in_use);
         if !given.as_ref().is_ok_and(is_heir) {
             for other in self.notes.others.iter().filter_map(|addr| addr.parse().ok()) {
@@ -305,9 +316,9 @@ impl ImportSource {
         let asked = async {
             let mut conn = ServerConn::connect(addr, &self.credentials, None).await?;
             conn.ask(&[b"CLIENT", b"SETNAME", b"keyway-transfer"], CONNECT_TIMEOUT).await?;
-            Ok(Asked { info: conn.info("default").await?, conn })
+            Ok(Asked { info: conn.info("default").await?, conn, databases: Vec::new() })
         };
-        let asked = asked.await.map_err(|error| match &error {
+        let mut asked = asked.await.map_err(|error| match &error {
             ServerError::Refused { command, reply, .. }
                 if command == "AUTH" || reply.starts_with("NOAUTH") =>
             {
@@ -327,6 +338,7 @@ impl ImportSource {
                 "{addr} is a proxy or a Sentinel: give the servers that have the keys"
             )));
         }
+        asked.databases = asked.conn.keyspace().await?;
         Ok(asked)
     }
 
@@ -345,7 +357,7 @@ impl ImportSource {
             run_id: asked.field("run_id").to_owned(),
             history: asked.field("master_replid").to_owned(),
             branch,
-            keys: key_count(&asked.info),
+            databases: asked.databases.clone(),
             has_sync: !asked.field("master_repl_offset").is_empty() && has_sync(asked.conn).await?,
             cluster,
         })

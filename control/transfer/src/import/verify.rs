@@ -211,8 +211,14 @@ impl Source {
         let mut keys = BTreeSet::from_iter(names.into_iter().map(|name| (database, name)));
         for look in 1..=LOOKS {
             let mut verdicts = self.follower.judge(std::mem::take(&mut keys), Depth::Full).await?;
+            if verdicts.iter().any(|(_, verdict)| *verdict == Verdict::Missing) {
+                self.check_targets().await?;
+            }
             if self.feed == ImportFeed::Tracking {
                 self.judge_streams(database, &mut verdicts).await?;
+            }
+            if self.has_evictions() && look < LOOKS {
+                self.copy_differing(database, &verdicts).await?;
             }
             for (key, verdict) in verdicts {
                 let text = match verdict {
@@ -222,6 +228,10 @@ impl Source {
                     }
                     Verdict::EqualInType => {
                         result.equal_in_type += 1;
+                        continue;
+                    }
+                    Verdict::Missing if self.has_evictions() => {
+                        result.evicted += 1;
                         continue;
                     }
                     _ if look < LOOKS => {
@@ -245,6 +255,30 @@ impl Source {
             self.follower.keep_up().await?;
         }
         Ok(())
+    }
+
+    /// Also updates their counts of evictions.
+    pub(super) async fn check_targets(&mut self) -> Result<(), TransferError> {
+        for target in &mut self.follower.replay.targets {
+            target.check().await?;
+        }
+        Ok(())
+    }
+
+    /// Copies the keys again that a cache may have evicted, and that a later change has created again.
+    async fn copy_differing(
+        &mut self,
+        database: u32,
+        verdicts: &[(KeyId, Verdict)],
+    ) -> Result<(), TransferError> {
+        let differing = verdicts
+            .iter()
+            .filter(|(_, verdict)| matches!(verdict, Verdict::Changed | Verdict::OtherDeadline));
+        let names: Names = differing.map(|((_, name), _)| name.clone()).collect();
+        if names.is_empty() {
+            return Ok(());
+        }
+        self.follower.copy_keys(database, names, false).await
     }
 
     /// Tracking misses what consumer groups do. So streams that differ are copied again, as at the end.

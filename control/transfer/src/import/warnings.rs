@@ -4,6 +4,8 @@ use admin_api::keys::ImportFeed;
 use net::client::info_field;
 use net::migrate::ServerMemory;
 
+use crate::copy::source::ServerVersion;
+use crate::functions::list;
 use crate::modules::{Modules, listed};
 use crate::server::{ServerConn, ServerError};
 
@@ -13,6 +15,9 @@ pub(super) async fn warnings(
     feed: ImportFeed,
 ) -> Result<Vec<String>, ServerError> {
     let (info, modules) = (conn.info("default").await?, Modules::of(conn).await?);
+    let hides_libraries = info_field(&info, "number_of_libraries").is_none()
+        && ServerVersion::of(conn).await?.redis >= (7, 0)
+        && list(conn, &[b"FUNCTION", b"LIST"]).await?.as_error().is_some();
     let (addr, memory) = (conn.addr(), ServerMemory::parse(&info));
     let is_replica = feed == ImportFeed::Replication;
     let all = [
@@ -41,6 +46,12 @@ pub(super) async fn warnings(
             format!(
                 "without PSYNC, the time series of {addr} lose their compaction rules: create \
                  these again"
+            )
+        }),
+        hides_libraries.then(|| {
+            format!(
+                "{addr} neither lists nor counts its function libraries: if it has any, load them \
+                 into the product yourself"
             )
         }),
         (!modules.indexes.is_empty()).then(|| {

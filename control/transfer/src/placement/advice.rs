@@ -207,7 +207,8 @@ async fn stored_keys(
     count: usize,
 ) -> Result<Vec<StoredKey>, ServerError> {
     let mut conn = context.connect(server, None).await?;
-    let (databases, mut all) = (net::probe::databases(&conn.info("keyspace").await?), Vec::new());
+    let databases = conn.keyspace().await?;
+    let mut all = Vec::new();
     let count = count.div_ceil(databases.len().max(1));
     for database in databases {
         let (mut scan, mut keys) = (Scan::new(&context.placement), Vec::new());

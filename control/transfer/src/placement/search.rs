@@ -135,7 +135,8 @@ impl Search {
                 "{server} is a replica, or loads its data: try again later"
             )));
         }
-        let (databases, mut found) = (net::probe::databases(&info), Misplaced::default());
+        let databases = conn.keyspace().await?;
+        let mut found = Misplaced::default();
         let limit = self
             .limit
             .map(|limit| limit / u32::try_from(databases.len().max(1)).unwrap_or(u32::MAX));

@@ -155,8 +155,11 @@ impl dashboard::sim::Environment for Machines {
     }
 
     fn unix_time_ms(&self) -> u64 {
-        // The clocks of the machines differ.
-        1_800_000_000_000 + self.0.elapsed_ms() + self.0.random.below(20_000)
+        1_800_000_000_000 + self.0.elapsed_ms()
+    }
+
+    fn clock_lead_ms(&self) -> u64 {
+        self.0.random.below(20_000)
     }
 }
 

@@ -5,14 +5,15 @@ use std::process::Output;
 use std::time::Duration;
 
 use integration::log::note_fault;
-use integration::random::chaos_seed;
+use integration::random::{Random, chaos_seed};
 use integration::redis_server::RedisOptions;
 use integration::wait::let_pass;
 use integration::{AdminClient, DEADLINE, RawClient, RedisServer, wait_until};
 
 use super::{Plain, Writer, repeat_while};
+use crate::clients::contents::Contents;
 use crate::clients::{ask, exchange, texts, words};
-use crate::commands::generators_with_module;
+use crate::commands::{Family, generators_with_module, generators_with_rare_forms};
 
 const LIBRARY: &str = "#!lua name=saved\nredis.register_function('saved', function() return 7 end)";
 
@@ -133,6 +134,33 @@ fn a_load_repeats_all_changes_of_valkey_on_redis_8() {
         generators_with_module(false, true),
         &RedisServer::options().redis8(),
     );
+}
+
+/// The backup fails if a server replicates one of these requests in a form that a load does not trust.
+#[test]
+fn a_load_repeats_the_rare_options_of_each_server() {
+    for version in [RedisOptions::redis7, RedisOptions::redis8, RedisOptions::valkey] {
+        let options = version(RedisServer::options());
+        let product = lopsided(&options);
+        let mut client = product.servers[0].client();
+        let mut family = Family::new("{rare}".to_owned(), 0);
+        let mut random = Random::new(chaos_seed());
+        let generators = generators_with_rare_forms();
+        let backup = save_around(&product, || {
+            // Outside of a transaction, an unknown command costs no others, but a blocking one waits.
+            for generator in generators.repeat(60).into_iter().filter(|line| !line.contains("0.01"))
+            {
+                exchange(&mut client, &[family.request(generator, &mut random)]).unwrap();
+            }
+        });
+        let other = Plain::start(2, &options);
+        other.expect(&format!("keys load {backup}"), "keys were loaded");
+        let readable = crate::commands::generators(false, false);
+        let read = |client: &mut RawClient| {
+            Contents::read(&family, &readable, |all| exchange(client, all).unwrap())
+        };
+        assert_eq!(read(&mut other.proxy.client()).difference(&read(&mut client)), None);
+    }
 }
 
 #[test]

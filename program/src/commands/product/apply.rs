@@ -215,15 +215,26 @@ async fn execute(
             wait_synchronized(dashboard, plan, group).await?;
             let target = report.group_of(&mate).context("its new group has just been removed")?.id;
             let mut servers = report.groups.iter().flat_map(|group| &group.servers);
-            let datacenter = servers.find(|it| it.addr == addr).map(|it| it.datacenter.clone());
+            let moved = servers.find(|server| server.addr == addr);
+            let datacenter = moved.map(|server| server.datacenter.clone());
             send(Order::RemoveServer { group, addr: addr.clone() }).await?;
             send(Order::AddReplica {
                 group: target,
-                addr,
+                addr: addr.clone(),
                 datacenter: datacenter.unwrap_or_default(),
             })
             .await?;
-            wait_synchronized(dashboard, plan, target).await
+            wait_synchronized(dashboard, plan, target).await?;
+            // ORDER: until now, it has had the keys of its old group.
+            if moved.is_some_and(|server| server.serves_reads) {
+                send(Order::SetReplicaReads {
+                    group: Some(target),
+                    addr: Some(addr),
+                    is_enabled: true,
+                })
+                .await?;
+            }
+            Ok(())
         }
         Change::Promote(group, addr) => {
             wait_synchronized(dashboard, plan, group).await?;

@@ -22,14 +22,23 @@ pub(super) async fn run(
     let answer = async |order| {
         admin_api::from_json::<String>(&dashboard.order(&order).await?).context("read the response")
     };
+    let mut may_evict = false;
     if matches!(command, ImportCommand::Verify | ImportCommand::Finish { .. }) {
         let import = dashboard.product().await?.import;
+        // Only such an import serves no reads after its copy.
+        may_evict = import.as_ref().is_some_and(|import| !import.serves_reads);
         import.iter().flat_map(|it| &it.warnings).for_each(|text| warn(text));
     }
     let text = match command {
-        ImportCommand::Start { sources, wait, duplicates, .. } => {
+        ImportCommand::Start { sources, wait, duplicates, allow_eviction, .. } => {
             let duplicates = duplicates.map(rule_of);
-            dashboard.order(&Order::StartImport { sources: urls(sources)?, duplicates }).await?;
+            dashboard
+                .order(&Order::StartImport {
+                    sources: urls(sources)?,
+                    duplicates,
+                    allows_eviction: *allow_eviction,
+                })
+                .await?;
             if *wait {
                 follow(dashboard, until_copied).await?;
             }
@@ -74,7 +83,8 @@ pub(super) async fn run(
                 .order(&Order::Resend { group: None })
                 .await
                 .context("the import is finished, but a proxy may still refuse writes")?;
-            "the import is finished: the product has all keys, and accepts writes".to_owned()
+            let keys = if may_evict { "the keys that it has not evicted" } else { "all keys" };
+            format!("the import is finished: the product has {keys}, and accepts writes")
         }
         ImportCommand::Cancel { .. } => {
             dashboard.order(&Order::CancelImport).await?;
@@ -123,7 +133,7 @@ fn until_copied(report: &ProductReport) -> Result<Step<()>> {
             "{}. Correct the cause and repeat `import start`, or run `import cancel`",
             printable(error.as_deref().unwrap_or_default())
         ),
-        Some(import) if import.serves_reads && import.phase != ImportPhase::Connecting => {
+        Some(import) if !matches!(import.phase, ImportPhase::Connecting | ImportPhase::Copying) => {
             Ok(Step::Ended(()))
         }
         Some(import) => Ok(Step::Running(progress(import))),
@@ -154,6 +164,7 @@ fn compared(result: &KeyComparison) -> String {
             result.equal_in_type,
             "more have the same type and deadline; their values cannot be compared",
         ),
+        (result.evicted, "keys are missing, because the product has evicted some"),
         (result.changing, "keys kept changing, and were not compared"),
         (result.differing, "differences:"),
     ];

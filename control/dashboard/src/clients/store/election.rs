@@ -13,7 +13,7 @@
 //! Invariants: D-5 at most one dashboard can write in an epoch, and no earlier one.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use admin_api::http::url_of;
 use admin_api::http::{HttpClient, Method, send};
@@ -25,6 +25,7 @@ use slog::{Logger, info, warn};
 use tokio::time::sleep;
 
 use super::Epoch;
+use crate::events::now_ms;
 
 /// How often a codis-dashboard is asked before its node is replaced, and the pause between.
 const QUESTIONS: u32 = 5;
@@ -142,10 +143,9 @@ async fn next_epoch(
 fn unix_time_ms() -> u64 {
     #[cfg(feature = "sim")]
     if let Some(environment) = crate::sim::environment() {
-        return environment.unix_time_ms();
+        return now_ms() + environment.clock_lead_ms();
     }
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX / 2))
+    now_ms()
 }
 
 /// Whether a dashboard without a session is alive.

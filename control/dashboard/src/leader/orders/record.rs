@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin_api::backups::BackupNote;
 use admin_api::product::EventReport;
 use coordinator::codis3::{ActionState, Group, Slot, SyncState};
 use slog::info;
@@ -30,10 +31,12 @@ impl Record {
         | Order::PlanPlacement { .. }
         | Order::ReserveKeys { .. }
         | Order::DescribeKeys
+        | Order::LocateKeys
         | Order::MarkKeys { .. }
         | Order::HoldKeys { .. }
         | Order::ResumeKeys { .. }
         | Order::ReleaseKeys { result: None, .. }
+        | Order::NoteBackup { note: BackupNote::Saved(_) }
         | Order::VerifyImport
         | Order::MeasureKeys { .. }
         | Order::StopMeasuring

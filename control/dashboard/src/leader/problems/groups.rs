@@ -249,9 +249,15 @@ impl GroupFacts<'_> {
         }
         if let Some(best) = self.successor() {
             if self.state(self.addr()).is_none() {
+                // Without the history of the group, it may have just moved from another one.
+                let doubt = if self.compared.extents.contains_key(best) {
+                    "may lack writes"
+                } else {
+                    "they may be old, or those of another group"
+                };
                 problem.text = format!(
-                    "{}. Start it again with its data. If that is lost, {best} has {} keys, but may \
-                     lack writes",
+                    "{}. Start it again with its data. If that is lost, {best} has {} keys, but \
+                     {doubt}",
                     problem.text,
                     self.keys(best)
                 );

@@ -7,14 +7,15 @@
 //! Bounds: [`RESERVATIONS_MAX`] reservations of [`RESERVATION_TIME`] each.
 
 mod forks;
+mod status;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use admin_api::keys::{KeyFacts, KeyLayout, KeyMoment};
-use futures_util::future::join_all;
+use admin_api::backups::BackupStatus;
+use admin_api::keys::{KeyLayout, KeyMoment};
 use tokio::time::{Instant, sleep};
 
 use self::forks::Forks;
@@ -40,17 +41,28 @@ struct Reservation {
 
 /// The reservations of commands.
 pub(crate) struct Backups {
-    control: Rc<Control>,
+    pub(super) control: Rc<Control>,
     reservations: RefCell<BTreeMap<String, Reservation>>,
     /// The moment of the last backup, in milliseconds since 1970.
     pub(crate) last_backup: Cell<Option<u64>>,
+    pub(crate) status: RefCell<BackupStatus>,
     forks: Forks,
 }
 
 impl Backups {
-    pub(crate) fn restore(control: Rc<Control>, last_backup: Option<u64>) -> Self {
+    pub(crate) fn restore(
+        control: Rc<Control>,
+        last_backup: Option<u64>,
+        status: BackupStatus,
+    ) -> Self {
         let last_backup = Cell::new(last_backup);
-        Self { control, reservations: RefCell::default(), last_backup, forks: Forks::default() }
+        Self {
+            control,
+            reservations: RefCell::default(),
+            last_backup,
+            status: RefCell::new(status),
+            forks: Forks::default(),
+        }
     }
 
     /// Ends the reservations that were not extended, until it is aborted.
@@ -68,7 +80,7 @@ impl Backups {
         self.control.set_reserved(all.values().map(|reservation| reservation.activity).collect());
     }
 
-    fn layout(&self, id: &str) -> Result<KeyLayout, Refusal> {
+    pub(super) fn layout(&self, id: &str) -> Result<KeyLayout, Refusal> {
         let found = self.reservations.borrow().get(id).map(|one| one.layout.clone());
         found.ok_or_else(|| {
             Refusal::new("the reservation has ended, or the product has another leader")
@@ -106,25 +118,6 @@ impl Backups {
             control.confirm_term_after(begin).await?;
         }
         Ok(OrderResult::Layout(layout))
-    }
-
-    pub(super) async fn facts(&self) -> KeyFacts {
-        let control = &self.control;
-        let leftovers =
-            control.read(|product| product.slots_where(|slot| !slot.leftovers.is_empty()));
-        let expands =
-            async |proxy| control.proxies.stats(&proxy).await.ok()?.registration?.expands_values;
-        let answers = join_all(control.all_proxies().into_iter().map(expands)).await;
-        KeyFacts {
-            leftovers: leftovers.into_iter().collect(),
-            expand_values: answers.into_iter().collect(),
-            loss_times: control.read(|product| {
-                let losses =
-                    product.groups().filter_map(|group| control.histories.of(group.id).loss);
-                losses.map(|loss| loss.time).collect()
-            }),
-            durability: control.read(|product| product.durability().mode),
-        }
     }
 
     /// INVARIANT D-15.

@@ -14,6 +14,7 @@
 //! Bounds: [`SOURCES_MAX`] addresses, and one `verify` or `finish` at a time.
 
 mod attempt;
+mod exclusive_load;
 mod marks;
 
 use std::cell::{Cell, RefCell};
@@ -58,6 +59,10 @@ pub(crate) struct ImportRecord {
     /// The operator has stopped the writers of sources without a feed.
     allows_unfollowed: bool,
     duplicates: Option<DuplicateRule>,
+    /// Caches may evict keys. A change can then give a key a wrong value until the last comparison, so clients cannot read.
+    allows_eviction: bool,
+    /// A load has closed the product, and no import.
+    is_load: bool,
     /// The last import has ended with its keys.
     is_finished: bool,
     /// The groups get marks. Earlier versions have set none.
@@ -119,6 +124,17 @@ pub(crate) fn check_proxy(proxy: &Proxy, stats: &Stats) -> Result<(), Refusal> {
     }
 }
 
+/// Refuses unless all proxies answer, and can refuse writes.
+async fn check_proxies(control: &Control) -> Result<(), Refusal> {
+    for proxy in control.all_proxies() {
+        let stats = control.proxies.stats(&proxy).await;
+        let stats = stats
+            .map_err(|error| Refusal::new(format!("the proxy {}: {error}", proxy.admin_addr)))?;
+        check_proxy(&proxy, &stats)?;
+    }
+    Ok(())
+}
+
 fn of_server(error: TransferError) -> DashboardError {
     match error {
         TransferError::Unfit { text } => Refusal::new(text).into(),
@@ -166,6 +182,7 @@ impl ImportRecord {
 
 impl Imports {
     pub(crate) fn restore(control: Rc<Control>, stored: ImportRecord) -> Self {
+        control.set_load_exclusive(stored.is_load);
         let record = RefCell::new(stored);
         let (owner, report, frozen_report, counting_since, lags_ms, wishes, turn) =
             Default::default();
@@ -205,7 +222,10 @@ impl Imports {
 
     /// `None`: no import runs.
     fn report(&self) -> Option<ImportReport> {
-        let access = Some(self.control.read(Product::access)).filter(|it| !it.is_open())?;
+        let access = self.control.read(Product::access);
+        if access.is_open() || self.record.borrow().is_load {
+            return None;
+        }
         let mut report = self.report.borrow().clone();
         (report.given, report.serves_reads) =
             (self.record.borrow().addrs(), access == ClientAccess::ReadOnly);
@@ -229,14 +249,14 @@ impl Imports {
         });
         let is_followed = report.sources.iter().all(|(_, feed)| *feed != ImportFeed::None);
         let is_following =
-            report.serves_reads && report.phase != ImportPhase::Connecting && is_followed;
+            !matches!(report.phase, ImportPhase::Connecting | ImportPhase::Copying) && is_followed;
         report.lag_ms =
             self.lags_ms.borrow().iter().copied().max().filter(|_| is_following && !report.is_cut);
         Some(report)
     }
 
     pub(crate) fn problem(&self) -> Option<Problem> {
-        let report = self.report()?;
+        let Some(report) = self.report() else { return self.problem_of_load() };
         let effect =
             if report.serves_reads { "clients can only read" } else { "clients cannot use keys" };
         Some(match report.error {
@@ -253,6 +273,7 @@ impl Imports {
 
     async fn store(&self, record: ImportRecord) -> Result<()> {
         self.control.store_document(Document::Import, &record).await?;
+        self.control.set_load_exclusive(record.is_load);
         self.record.replace(record);
         Ok(())
     }
@@ -269,6 +290,7 @@ impl Imports {
         &self,
         urls: &[SourceUrl],
         duplicates: Option<DuplicateRule>,
+        allows_eviction: bool,
         consent: Consent,
     ) -> Result<OrderResult> {
         let control = &self.control;
@@ -280,6 +302,7 @@ impl Imports {
             sources,
             allows_unfollowed: consent == Consent::Given,
             duplicates,
+            allows_eviction,
             has_marks: true,
             ..ImportRecord::default()
         };
@@ -292,24 +315,20 @@ impl Imports {
         let _turn =
             self.turn.try_lock().map_err(|_| Refusal::new("another import begins or ends"))?;
         let access = control.read(Product::access);
-        control.admit(if access.is_open() { Operation::Import } else { Operation::KeyStep })?;
+        let is_new = access.is_open() || self.record.borrow().is_load;
+        control.admit(if is_new { Operation::Import } else { Operation::KeyStep })?;
         let checked = CheckedLayout::of(control).await?;
         let context = checked.primaries.context();
-        for proxy in control.all_proxies() {
-            let stats = control.proxies.stats(&proxy).await;
-            check_proxy(
-                &proxy,
-                &stats
-                    .map_err(|it| Refusal::new(format!("the proxy {}: {it}", proxy.admin_addr)))?,
-            )?;
-        }
+        check_proxies(control).await?;
         let mut targets = checked.connect().await.map_err(of_server)?;
         check_empty(&mut targets).await?;
         let origins = Origins::find(&given, &context).await.map_err(of_server)?;
-        let mut import = attempt::connect(&origins, &mut targets, None).await.map_err(of_server)?;
+        let mut import = attempt::connect(&origins, &mut targets, allows_eviction, None)
+            .await
+            .map_err(of_server)?;
         let (feeds, libraries) =
             (import.feeds(), import.extra_libraries().await.map_err(of_server)?);
-        let warnings = import.warnings();
+        let warnings = attempt::warnings(control, &origins, &import).await;
         drop(import);
         let deletion = |name| {
             format!("the function library `{name}` would be deleted, because no source has it")
@@ -366,6 +385,7 @@ impl Imports {
             self.running()?;
             record.followed = if is_ahead { Some(Vec::new()) } else { old.followed };
             record.allows_unfollowed |= old.allows_unfollowed;
+            record.allows_eviction |= old.allows_eviction;
             record.has_marks = old.has_marks;
             record.duplicates = record.duplicates.or(old.duplicates);
             record.sources.iter_mut().zip(old.sources).for_each(|(new, old)| new.1 = old.1);
@@ -421,6 +441,10 @@ impl Imports {
             false if self.owner.get() == KeyOwner::Clients => Ok(
                 "with the keys that it had. Unless this import had ended before, they are only a part of those of the sources",
             ),
+            false if self.record.borrow().allows_eviction => Err(Refusal::new(
+                "keys may be wrong after evictions: stop the writers and finish without --force, \
+                 or cancel the import",
+            )),
             false => Err(Refusal::new(
                 "the product has only a part of the keys: wait for the copy, or cancel the import",
             )),

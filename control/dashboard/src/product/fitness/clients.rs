@@ -1,4 +1,4 @@
-//! The limits of a server by which one client of a proxy could hurt the others.
+//! The limits at which a server closes the connections of proxies, replicas and copies.
 
 use admin_api::problems::ProblemKind;
 use transfer::megabytes;
@@ -7,6 +7,25 @@ use super::{Flaw, Server};
 
 /// The size of the largest value, by default.
 const CLIENT_MEMORY_MIN: u64 = 512 * 1024 * 1024;
+
+/// A snapshot takes about ten seconds for each gigabyte. So a sixteenth of the data is enough for about 6 MB of writes per second.
+const DATA_PER_BUFFER_MAX: u64 = 16;
+
+/// A primary whose buffer for the changes during a snapshot is small for its data.
+pub(super) fn small_replica_buffer(Server { addr, state }: Server<'_>) -> Option<Flaw> {
+    let limit = state.profile.replica_buffer?.hard;
+    let dataset = state.profile.dataset;
+    (1..dataset / DATA_PER_BUFFER_MAX).contains(&limit).then(|| {
+        let text = format!(
+            "{addr} only keeps {} of changes while it sends its data, so writes can stop new \
+             replicas and moves: send CONFIG SET client-output-buffer-limit \"replica {}gb 0 0\" \
+             to it",
+            megabytes(limit),
+            (dataset / 4).div_ceil(1 << 30)
+        );
+        Flaw::warning(ProblemKind::SmallReplicaBuffer, text)
+    })
+}
 
 /// A server whose `maxmemory-clients` one reply can exceed.
 ///

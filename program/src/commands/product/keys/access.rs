@@ -88,12 +88,17 @@ pub(super) async fn context(layout: &KeyLayout, logins: &Logins) -> Result<Trans
             Ok(_) => {}
         }
     }
+    Ok(unchecked_context(layout, logins))
+}
+
+/// Like [`context`], but it asks no server.
+pub(super) fn unchecked_context(layout: &KeyLayout, logins: &Logins) -> TransferContext {
     let logins = logins.clone();
-    Ok(TransferContext {
+    TransferContext {
         run_ids: transfer::RunIds::new(),
         placement: Placement::new(KeySpace::Codis, &layout.rules),
         credentials_of: Rc::new(move |addr| logins.of(addr.as_str())),
         name: "keyway-keys".to_owned(),
         log: Logger::root(Discard, o!()),
-    })
+    }
 }

@@ -19,7 +19,7 @@ const NAME: &[u8] = b"00000000T000000Z";
 const ABANDONED_AFTER: Duration = Duration::from_hours(24);
 
 /// For how long the last backup before a loss of keys stays.
-const LOSS_KEPT_MS: u64 = 7 * 24 * 3600 * 1000;
+pub(super) const LOSS_KEPT_MS: u64 = 7 * 24 * 3600 * 1000;
 
 /// See the module. A new one is removed again if it stays empty.
 pub(super) struct BackupDirectory {
@@ -76,14 +76,33 @@ impl BackupDirectory {
                 _ => {}
             }
         }
-        let is_good = |(_, manifest): &(PathBuf, Manifest)| manifest.untested.count == 0;
-        let good =
-            Vec::from_iter(complete.iter().filter(|it| is_good(it)).map(|(_, it)| it.time_ms));
+        let times_of = |is_counted: fn(&Manifest) -> bool| -> Vec<u64> {
+            let manifests = complete.iter().map(|(_, manifest)| manifest);
+            manifests
+                .filter(|manifest| is_counted(manifest))
+                .map(|manifest| manifest.time_ms)
+                .collect()
+        };
+        let good = times_of(Manifest::is_complete);
+        let incomplete = times_of(|manifest| manifest.best_effort.is_some());
         // A group only remembers its last loss.
         let all = complete.iter().map(|(_, manifest)| manifest).chain([new]);
         let losses =
             Vec::from_iter(all.flat_map(|it| &it.facts).flat_map(|facts| facts.loss_times.clone()));
-        let kept = kept_times(&good, keep, new.time_ms, &losses);
+        // A backup with gaps only replaces others of its kind. After a complete one, they only matter for a loss.
+        let kept = if new.is_complete() {
+            [
+                kept_times(&good, keep, new.time_ms, &losses),
+                kept_times(&incomplete, NonZeroUsize::MIN, new.time_ms, &losses),
+            ]
+            .concat()
+        } else {
+            [
+                times_of(|manifest| manifest.best_effort.is_none()),
+                kept_times(&incomplete, keep, new.time_ms, &losses),
+            ]
+            .concat()
+        };
         complete.retain(|(_, manifest)| !kept.contains(&manifest.time_ms));
         for (path, manifest) in &complete {
             // Without the manifest, the rest is no backup.

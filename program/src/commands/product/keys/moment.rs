@@ -5,32 +5,39 @@
 use std::path::Path;
 use std::time::Duration;
 
+use admin_api::backups::SavedBackup;
 use admin_api::keys::{KeyHold, KeyLayout, KeyMoment};
 use tokio::time::{Instant, sleep};
-use transfer::{KeySave, Manifest, TransferContext, TransferError};
+use transfer::{KeySave, Manifest, ProductSize, SaveMethod, TransferContext, TransferError};
 
+use super::report::{Progress, Waiting};
 use super::reservation::Reservation;
-use crate::commands::slots::warn;
+use crate::commands::slots::{show, warn};
 
 const MISSES_MAX: u32 = 2;
 const WAIT_MAX: Duration = Duration::from_mins(5);
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// One attempt to write a backup. Also returns its number of keys.
+/// One attempt to write a backup. `last` is the previous one.
 pub(super) async fn save(
     reservation: &Reservation<'_>,
     (layout, context): (&KeyLayout, &TransferContext),
     directory: &Path,
-    progress: &dyn Fn(u64),
-) -> Result<(Manifest, u64), TransferError> {
+    last: Option<SavedBackup>,
+) -> Result<Manifest, TransferError> {
     let facts = reservation.facts().await;
+    let size = ProductSize::of(layout, context).await?;
+    size.check_room(directory, last)?;
+    let shown = Progress::new("saved", size.keys);
+    let progress = &|keys| shown.count(keys);
     match fork(reservation, layout, context).await? {
         Ok((save, moment)) => save.write(directory, facts, async { Ok(moment) }, progress).await,
         Err(reason) => {
             warn(&format!(
                 "the backup records changes, which a load has to repeat, because {reason}"
             ));
-            let save = KeySave::connect(layout, context).await?;
+            let save = KeySave::connect(layout, context, SaveMethod::Changes).await?;
+            show("the command waits until all primaries begin their snapshots\n");
             save.write(directory, facts, reservation.mark(layout), progress).await
         }
     }
@@ -43,8 +50,9 @@ async fn fork(
     context: &TransferContext,
 ) -> Result<Result<(KeySave, KeyMoment), String>, TransferError> {
     let (end, mut misses) = (Instant::now() + WAIT_MAX, 0);
+    let mut waiting = Waiting::default();
     loop {
-        let mut save = KeySave::connect(layout, context).await?;
+        let mut save = KeySave::connect(layout, context, SaveMethod::Forks).await?;
         let miss = match reservation.hold().await {
             Ok(KeyHold::Held(positions)) => {
                 match (save.fork(&positions).await, reservation.resume().await) {
@@ -54,7 +62,10 @@ async fn fork(
                     (_, Err(error)) => Some(format!("{error:#}")),
                 }
             }
-            Ok(KeyHold::Later(_)) if Instant::now() < end => None,
+            Ok(KeyHold::Later(reason)) if Instant::now() < end => {
+                waiting.because(&reason);
+                None
+            }
             Ok(KeyHold::Later(reason) | KeyHold::Impossible(reason)) => return Ok(Err(reason)),
             Ok(KeyHold::Refused(text)) => return Err(TransferError::Failed { text }),
             Err(error) if format!("{error:#}").contains("unknown variant") => {

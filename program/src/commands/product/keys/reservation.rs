@@ -11,8 +11,8 @@ use dashboard::{KeysResult, Order};
 use tokio::time::{Instant, sleep};
 
 use super::Client;
+use super::report::Waiting;
 use crate::admin::error::RequestError;
-use crate::commands::slots::show;
 
 const WAIT_MAX: Duration = Duration::from_mins(10);
 const EXTENSION_PERIOD: Duration = Duration::from_secs(1);
@@ -34,21 +34,7 @@ impl<'a> Reservation<'a> {
 
     /// Waits for migrations and promotions.
     pub(super) async fn begin(&self) -> Result<KeyLayout> {
-        let (end, mut last) = (Instant::now() + WAIT_MAX, String::new());
-        loop {
-            let error = match self.extend().await {
-                Ok(layout) => return Ok(layout),
-                Err(error) => error,
-            };
-            let Some(reason) = obstacle(&error).filter(|_| Instant::now() < end) else {
-                return Err(error);
-            };
-            if reason != last {
-                show(&format!("{reason}: the command waits\n"));
-                reason.clone_into(&mut last);
-            }
-            sleep(EXTENSION_PERIOD).await;
-        }
+        when_possible(|| self.extend()).await
     }
 
     pub(super) async fn extend(&self) -> Result<KeyLayout> {
@@ -96,7 +82,7 @@ impl<'a> Reservation<'a> {
 
     /// `None`: they are unknown, as with a dashboard of 0.3.0.
     pub(super) async fn facts(&self) -> Option<KeyFacts> {
-        admin_api::from_json(&self.dashboard.order(&Order::DescribeKeys).await.ok()?).ok()
+        facts_of(self.dashboard).await
     }
 
     /// Asks for a hold, during which the primaries fork.
@@ -125,8 +111,43 @@ impl<'a> Reservation<'a> {
         marked.await.map_err(|error| format!("{error:#}"))
     }
 
+    /// Returns when no client uses keys any more.
+    pub(super) async fn close_product(&self) -> Result<()> {
+        let order = Order::CloseKeys { id: self.id.clone() };
+        self.dashboard.order(&order).await.map(drop).context("close the product")
+    }
+
+    /// Ends it without a result. If the dashboard does not answer, it soon ends by itself.
+    pub(super) async fn abandon(&self) {
+        let _ = self.release(None).await;
+    }
+
     pub(super) async fn release(&self, result: Option<KeysResult>) -> Result<()> {
         self.dashboard.order(&Order::ReleaseKeys { id: self.id.clone(), result }).await.map(drop)
+    }
+}
+
+/// What a backup records of a product. `None` with a dashboard of 0.3.0.
+pub(super) async fn facts_of(dashboard: &Client<'_>) -> Option<KeyFacts> {
+    admin_api::from_json(&dashboard.order(&Order::DescribeKeys).await.ok()?).ok()
+}
+
+/// Repeats a request while the dashboard refuses it because of an operation that will end.
+pub(super) async fn when_possible<T, F: Future<Output = Result<T>>>(
+    request: impl Fn() -> F,
+) -> Result<T> {
+    let end = Instant::now() + WAIT_MAX;
+    let mut waiting = Waiting::default();
+    loop {
+        let error = match request().await {
+            Ok(answer) => return Ok(answer),
+            Err(error) => error,
+        };
+        match obstacle(&error) {
+            Some(reason) if Instant::now() < end => waiting.because(reason),
+            _ => return Err(error),
+        }
+        sleep(EXTENSION_PERIOD).await;
     }
 }
 

@@ -8,7 +8,8 @@ use anyhow::{Context as _, Result, bail};
 use dashboard::Order;
 use tokio::time::{Instant, sleep};
 
-use super::{Client, PROGRESS_PERIOD};
+use super::Client;
+use super::report::PROGRESS_PERIOD;
 use crate::admin::memory;
 use crate::cli::UsageArgs;
 use crate::commands::slots::show;

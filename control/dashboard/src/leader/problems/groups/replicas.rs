@@ -42,7 +42,9 @@ impl GroupFacts<'_> {
             ReplicaState::Disconnected => (
                 ProblemKind::DisconnectedReplica,
                 format!(
-                    "the replica {addr} has no connection to {primary}{failure}: its log has the reason, such as a wrong masterauth. Correct that, or remove it"
+                    "the replica {addr} has no connection to {primary}{failure}. If that \
+                     lasts, its log has the reason, such as a wrong masterauth: correct that, or \
+                     remove it"
                 ),
             ),
             ReplicaState::Astray(followed) => {

@@ -21,8 +21,9 @@ use transfer::{
 };
 
 use super::{ImportRecord, Imports, KeyOwner, Task, close, set_access};
+use crate::control::Control;
 use crate::error::DashboardError;
-use crate::operations::keys::CheckedLayout;
+use crate::operations::keys::{CheckedLayout, facts_of};
 use crate::product::Product;
 
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
@@ -93,12 +94,28 @@ impl TransferObserver for Progress {
 pub(super) async fn connect(
     origins: &Origins,
     targets: &mut ImportTargets,
+    allows_eviction: bool,
     attempt: Option<Rc<Imports>>,
 ) -> Result<KeyImport, TransferError> {
     let observer = |source, group| {
         Rc::new(Progress { attempt: attempt.clone(), source, group }) as Rc<dyn TransferObserver>
     };
-    Box::pin(KeyImport::connect(origins, targets, &std::env::temp_dir(), observer)).await
+    Box::pin(KeyImport::connect(origins, targets, &std::env::temp_dir(), allows_eviction, observer))
+        .await
+}
+
+/// What clients will lack, and what may harm a source.
+pub(super) async fn warnings(
+    control: &Control,
+    origins: &Origins,
+    import: &KeyImport,
+) -> Vec<String> {
+    let mut warnings = import.warnings();
+    // Each proxy has database 0, so most imports need no request for this.
+    if let Some(database @ 1..) = origins.last_database() {
+        warnings.extend(facts_of(control).await.unselectable(database));
+    }
+    warnings
 }
 
 /// The risk of sources without a feed.
@@ -261,7 +278,9 @@ impl Attempt<'_> {
                 imports.is_ahead.set(continued.is_err());
                 continued?;
             }
-            let mut import = connect(&origins, &mut targets, Some(Rc::clone(imports))).await?;
+            let mut import =
+                connect(&origins, &mut targets, record.allows_eviction, Some(Rc::clone(imports)))
+                    .await?;
             if let Some(risk) = unfollowed(&import.feeds()).filter(|_| !record.allows_unfollowed) {
                 return Err(TransferError::Unfit {
                     text: format!("{risk}. Then repeat `import start` with --yes"),
@@ -271,6 +290,7 @@ impl Attempt<'_> {
             import.check_sources().await.map(|()| (import, targets))
         };
         let (mut import, mut targets) = self.step(checked, prepared).await?;
+        let warnings = warnings(control, &origins, &import).await;
         // INVARIANT D-14.
         close(control, &checked.layout).await?;
         for ((stored, source), notes) in
@@ -286,7 +306,7 @@ impl Attempt<'_> {
         imports.lags_ms.replace(vec![0; import.feeds().len()]);
         imports.report.replace_with(|old| admin_api::keys::ImportReport {
             sources: import.feeds(),
-            warnings: import.warnings(),
+            warnings,
             keys_total: origins.keys(),
             copies: old.copies + 1,
             error: None,
@@ -325,7 +345,8 @@ impl Attempt<'_> {
         self.step(checked, import.copy()).await?;
         self.store_followed(import).await?;
         let frozen = imports.freeze_report();
-        if let Err(error) = set_access(control, ClientAccess::ReadOnly).await {
+        let may_be_read = !imports.record.borrow().allows_eviction;
+        if may_be_read && let Err(error) = set_access(control, ClientAccess::ReadOnly).await {
             // The observer updates a proxy that has missed it.
             let DashboardError::Unfinished(_) = error else { return Err(error.into()) };
         }
@@ -395,7 +416,7 @@ impl Attempt<'_> {
     ) -> Result<bool, Ended> {
         let (imports, control) = (self.imports, &self.imports.control);
         let progress = |it: &KeyComparison| {
-            imports.count(it.equal + it.equal_in_type + it.changing + it.differing);
+            imports.count(it.equal + it.equal_in_type + it.evicted + it.changing + it.differing);
         };
         let Task::Finish { is_forced } = task else {
             imports.end_task(Some(self.step(checked, import.verify(progress)).await?), None);

@@ -1,0 +1,79 @@
+//! Closes the product while `keys load --exclusive` runs, with the access of an import.
+//!
+//! It stays closed if the command dies. Otherwise workers would find a part of the keys, and create the others anew.
+
+use admin_api::keys::KeyLayout;
+use admin_api::problems::ProblemKind;
+use routing::durability::ClientAccess;
+
+use super::{ImportRecord, Imports, check_proxies, close, set_access};
+use crate::control::guard::{self, Consent};
+use crate::error::Result;
+use crate::order::OrderResult;
+use crate::problem::Problem;
+use crate::product::{Activity, Product, Refusal};
+
+impl Imports {
+    fn is_running(&self, activity: Activity) -> bool {
+        self.control.read(Product::activities).contains(&activity)
+    }
+
+    /// Returns when no client uses keys any more. `layout` is that of the load's reservation.
+    pub(in crate::operations::keys) async fn close_for_load(
+        &self,
+        layout: &KeyLayout,
+    ) -> Result<OrderResult> {
+        let _turn = self.stop().await;
+        if self.report().is_some() {
+            return Err(Refusal::Busy(Activity::Import).into());
+        }
+        check_proxies(&self.control).await?;
+        // ORDER: a leader that finds a closed product without this record would take it for an import.
+        let record =
+            ImportRecord { is_load: true, sources: Vec::new(), ..self.record.borrow().clone() };
+        self.store(record).await?;
+        close(&self.control, layout).await?;
+        Ok(OrderResult::Done)
+    }
+
+    /// Opens the product. A load that has ended gives its consent itself.
+    pub(in crate::operations::keys) async fn open_after_load(
+        &self,
+        consent: Consent,
+        has_ended: bool,
+    ) -> Result<OrderResult> {
+        // Waiting for the turn would restart a running import.
+        if self.report().is_some() {
+            return Err(Refusal::Busy(Activity::Import).into());
+        }
+        let _turn = self.stop().await;
+        if self.is_running(Activity::Load) {
+            return Err(Refusal::new(
+                "a load is running: stop its command first, and wait 20 seconds",
+            )
+            .into());
+        }
+        if self.is_running(Activity::ClosedForLoad) {
+            let risk = "the load has not ended, so clients may find only a part of the keys";
+            guard::check(consent, (!has_ended).then(|| risk.to_owned()))?;
+            set_access(&self.control, ClientAccess::Open).await?;
+            let record = ImportRecord { is_load: false, ..self.record.borrow().clone() };
+            self.store(record).await?;
+        }
+        Ok(OrderResult::Done)
+    }
+
+    pub(super) fn problem_of_load(&self) -> Option<Problem> {
+        if !self.is_running(Activity::ClosedForLoad) {
+            return None;
+        }
+        if self.is_running(Activity::Load) {
+            let text = "keys are being loaded, and clients get LOADING meanwhile";
+            return Some(Problem::new(ProblemKind::ExclusiveLoad, text).warning());
+        }
+        let text = "a load has not ended, so clients get LOADING: repeat it with `--exclusive \
+                    --replace`, \
+                    or accept a part of the keys with `keyway admin keys open --yes`";
+        Some(Problem::new(ProblemKind::ExclusiveLoad, text))
+    }
+}
