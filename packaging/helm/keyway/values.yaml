@@ -129,6 +129,11 @@ backup:
   # An existing PersistentVolumeClaim with room for `keep` + 1 backups.
   claim: ""
   keep: 7
+  # An encrypted copy of each backup, such as in S3.
+  restic:
+    # An existing Secret with the variables of restic: RESTIC_REPOSITORY, RESTIC_PASSWORD and the keys of the storage. Empty: no copy.
+    secret: ""
+    image: docker.io/restic/restic:0.18.1
 
 # These need the Prometheus Operator.
 monitoring:

@@ -6,6 +6,14 @@
 {{- mulf (trimSuffix $unit (toString .)) (get $units $unit) 0.5 | int64 }}
 {{- end }}
 
+{{/* A size in the units of a server, in bytes. */}}
+{{- define "keyway.bytes" -}}
+{{- $units := dict "" 1 "b" 1 "k" 1000 "m" 1000000 "g" 1000000000 "kb" 1024 "mb" 1048576 "gb" 1073741824 }}
+{{- $text := kindIs "string" . | ternary . (toString (int64 .)) | toString | lower }}
+{{- $unit := regexFind "[a-z]*$" $text }}
+{{- mul (trimSuffix $unit $text) (get $units $unit) }}
+{{- end }}
+
 {{- if .Values.valkey.enabled }}
 {{- $name := include "keyway.name" . }}
 {{- $valkey := .Values.valkey }}
@@ -89,6 +97,9 @@ spec:
             {{- end }}
             {{- $all = merge $all $fsync }}
             {{- with $maxmemory }}{{ $_ := set $all "maxmemory" . }}{{ end }}
+            {{- /* The changes that wait during a snapshot: a quarter of the memory, if that is more than the default. */}}
+            {{- $buffer := div (include "keyway.bytes" ($maxmemory | default 0)) 4 }}
+            {{- if gt $buffer 268435456 }}{{ $_ := set $all "client-output-buffer-limit" (printf "replica %d 0 0" $buffer) }}{{ end }}
             {{- if $tls }}
             {{- $all = merge $all (dict "port" "0" "tls-port" "6379" "tls-replication" "yes" "tls-cluster" "yes"
               "tls-cert-file" "/etc/keyway-tls/tls.crt" "tls-key-file" "/etc/keyway-tls/tls.key"
