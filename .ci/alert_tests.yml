@@ -31,6 +31,19 @@ tests:
         eval_time: 27h
         exp_samples: [{ labels: '{product="one"}', value: 1 }]
 
+  - name: daily backups without any proven restore have an alert
+    interval: 5m
+    input_series:
+      - { series: 'keyway_dashboard_info{instance="a", product="untried"}', values: 1+0x4400 }
+      - { series: 'keyway_product_backup_age_seconds{instance="a"}', values: 9+0x4400 }
+      - { series: 'keyway_dashboard_info{instance="b", product="proven"}', values: 1+0x4400 }
+      - { series: 'keyway_product_backup_age_seconds{instance="b"}', values: 9+0x4400 }
+      - { series: 'keyway_product_restore_age_seconds{instance="b"}', values: 9+0x4400 }
+    promql_expr_test:
+      - expr: count by (product) (ALERTS{alertname="KeywayRestoreMissing", alertstate="firing"})
+        eval_time: 361h
+        exp_samples: [{ labels: '{product="untried"}', value: 1 }]
+
   - name: each problem has an alert, and a harmless warning has none
     interval: 1m
     input_series:

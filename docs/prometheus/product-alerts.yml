@@ -183,6 +183,19 @@ groups:
           description: "Look at the output of the job that runs `keyway admin keys save --weekly-restore`."
           runbook: "docs/operating/key-backups.md"
 
+      - alert: KeywayRestoreMissing
+        # By product, and over ten minutes, so that a new leader does not restart the wait.
+        expr: >-
+          count by (product) (last_over_time(keyway_dashboard_info[10m])
+          and on (instance) last_over_time(keyway_product_backup_age_seconds[10m]) < 26 * 3600
+          unless on (instance) last_over_time(keyway_product_restore_age_seconds[10m]))
+        for: 15d
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.product }} is saved every day, but no restore has ever been proven"
+          description: "Run `keyway admin keys check DIRECTORY --load-into HOST:PORT` with an empty server."
+          runbook: "docs/operating/key-backups.md"
+
       - alert: KeywayBackupMissing
         # By product, and over ten minutes, so that a new leader does not restart the wait.
         expr: >-

@@ -90,8 +90,7 @@ pub(super) fn check_room(directory: &Path, bytes: u64) -> Result<(), TransferErr
     }
     Err(unfit(format!(
         "the disk of `{}` is too full: it has {} free, the backup needs about {} more, and \
-         leaves {} \
-         for other programs. Delete older backups, or use another disk",
+         leaves {} for other programs. Delete older backups, or use another disk",
         directory.display(),
         megabytes(free),
         megabytes(bytes),

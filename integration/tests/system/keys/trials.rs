@@ -72,6 +72,17 @@ fn a_trial_uses_no_server_of_a_product_and_finds_what_a_server_changes() {
 }
 
 #[test]
+fn a_trial_that_compares_no_key_proves_nothing() {
+    let product = Plain::start(1, &RedisServer::options().redis7());
+    product.reply("SET session a EX 55");
+    product.expect("keys save backup", "about 1 keys");
+    let scratch = RedisServer::options().redis7().start();
+    let check = format!("keys check backup --load-into {}", scratch.addr());
+    product.refuse(&check, "no key could be compared");
+    product.expect("status", "last proven restore: none");
+}
+
+#[test]
 fn only_a_successful_command_records_a_backup_and_deletes_older_ones() {
     let product = Plain::start(1, &source().redis7());
     send(&product.servers[0], "DEBUG POPULATE 7");

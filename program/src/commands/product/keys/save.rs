@@ -161,8 +161,8 @@ fn warn_of_losses(manifest: &Manifest) {
         && manifest.time_ms.saturating_sub(loss_ms) < LOSS_KEPT_MS
     {
         warn(&format!(
-            "a group has lost keys by a restart at {}, and this backup may lack them: an earlier \
-             one has them",
+            "a group has lost keys by a restart at {}, and this backup may lack them: look for \
+             them in an earlier one",
             time_text(loss_ms)
         ));
     }

@@ -70,7 +70,9 @@ impl fmt::Display for TrialReport {
 
 /// Proves the restore of a new backup, unless that was done this week. Only a fault of the backup is an error.
 pub(super) async fn restore_weekly(dashboard: &Client<'_>, directory: &Path) -> Result<()> {
-    let last = dashboard.product().await?.backups.proven_restore.unwrap_or(0);
+    // Without an answer, the last proof is unknown.
+    let report = dashboard.product().await.ok();
+    let last = report.and_then(|report| report.backups.proven_restore).unwrap_or(0);
     if UNIX_EPOCH.elapsed()?.as_secs().saturating_sub(last) < WEEKLY_PERIOD.as_secs() {
         return Ok(());
     }
@@ -177,11 +179,19 @@ async fn try_restore(
     for text in &plan.remarks.warnings {
         warn(text);
     }
-    load_and_compare(load, plan.keys).await.map_err(|error| match error.downcast_ref() {
+    let compared = load_and_compare(load, plan.keys).await;
+    let report = compared.map_err(|error| match error.downcast_ref() {
         // The server has stopped, or has refused its snapshot.
         Some(TransferError::Failed { .. }) => TrialError::NotTried(error),
         _ => TrialError::Failed(error),
-    })
+    })?;
+    if report.equal == 0 && files.keys() > 0 {
+        return Err(TrialError::NotTried(anyhow!(
+            "no key could be compared: all have expired, expire within a minute, or have recorded \
+             changes"
+        )));
+    }
+    Ok(report)
 }
 
 /// If the files have no fault by themselves, the server is too small, too old or too restricted.
