@@ -73,17 +73,25 @@ fn a_sentinel_does_not_take_a_backup_for_a_replica() {
 mod slow {
     use super::*;
 
+    const DEFAULT_BUFFER_MEGABYTES: u64 = 256;
+
     #[test]
     fn writes_beyond_the_default_buffer_do_not_end_a_backup() {
         for version in [RedisOptions::redis7, RedisOptions::redis8, RedisOptions::valkey] {
             let product = Plain::start(1, &version(source()));
             let server = &product.servers[0];
-            slow_down(server, 6000);
-            let megabytes =
-                write_heavily(server, || product.expect("keys save backup", "were saved"));
-            eprintln!("{megabytes} MB were written meanwhile");
-            assert_eq!(server.info("stats", "sync_full").unwrap(), "1");
-            product.expect("keys check backup", "are intact");
+            // A slower machine needs a longer snapshot for as many writes.
+            let has_exceeded_buffer = [6, 24].into_iter().any(|seconds| {
+                send(server, "CONFIG RESETSTAT");
+                slow_down(server, seconds * 1000);
+                let save = || product.expect(&format!("keys save {seconds}"), "were saved");
+                let megabytes = write_heavily(server, save);
+                eprintln!("{megabytes} MB were written beside a snapshot of {seconds} s");
+                assert_eq!(server.info("stats", "sync_full").unwrap(), "1");
+                product.expect(&format!("keys check {seconds}"), "are intact");
+                megabytes > 2 * DEFAULT_BUFFER_MEGABYTES
+            });
+            assert!(has_exceeded_buffer);
         }
     }
 }
