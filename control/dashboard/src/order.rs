@@ -182,8 +182,8 @@ pub enum Order {
     ResumeKeys { id: String },
     /// Ends a reservation.
     ReleaseKeys { id: String, result: Option<KeysResult> },
-    /// Lets clients get LOADING, for the load with this reservation.
-    CloseKeys { id: String },
+    /// Lets clients get LOADING, for the load with this reservation. Without one, an operator prepares a load.
+    CloseKeys { id: Option<String> },
     /// Ends that. It needs a confirmation, unless the load has ended or has written nothing.
     OpenKeys {
         #[serde(default)]

@@ -12,7 +12,15 @@ use clap::{Args, Subcommand, ValueEnum};
 pub(crate) enum KeysCommand {
     Save(SaveArgs),
     Load(LoadArgs),
-    /// Serve clients again after `keys load --exclusive` has failed
+    /// Let clients get LOADING until `keys load --exclusive` has ended
+    ///
+    /// In a recovery, run it before the groups are added. Clients that reconnect can then create no key before the load.
+    Close {
+        /// Confirm that for a product that serves clients
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Serve clients again after `keys close`, or after `keys load --exclusive` has failed
     Open {
         /// Confirm that they may find only a part of the keys
         #[arg(long)]

@@ -201,7 +201,9 @@ impl ProductCommand {
             }
             | Self::Migrations { command: MigrationsCommand::DeleteStray { yes, .. } }
             | Self::Proxies { command: ProxiesCommand::Add { yes, .. } } => Some(("--yes", *yes)),
-            Self::Keys { command: super::KeysCommand::Open { yes } } => Some(("--yes", *yes)),
+            Self::Keys {
+                command: super::KeysCommand::Close { yes } | super::KeysCommand::Open { yes },
+            } => Some(("--yes", *yes)),
             Self::Import { command } => Some(("--yes", command.is_confirmed())),
             Self::Backups(command) => Some(("--yes", command.is_confirmed())),
             _ => None,

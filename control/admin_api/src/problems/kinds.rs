@@ -259,7 +259,7 @@ kinds! {
             "Writes are refused, and reads fail or return old values.",
             "Correct the cause that the problem names, and it continues. `keyway admin import cancel` gives it up, and deletes all keys of the product.";
         ExclusiveLoad = "exclusive_load",
-            "`keys load --exclusive` runs, or has failed.",
+            "`keys load --exclusive` runs or has failed, or `keys close` waits for it.",
             "Requests for keys get LOADING.",
             "Wait for the load, or repeat it. `keyway admin keys open` opens the product with \
              the keys that it has.";

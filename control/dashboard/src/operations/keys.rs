@@ -42,7 +42,8 @@ pub(crate) async fn execute(
         Order::HoldKeys { id } => Box::pin(backups.hold(id)).await.map(OrderResult::Hold),
         Order::ResumeKeys { id } => backups.resume(id).await,
         Order::ReleaseKeys { id, result } => backups.release(id, *result).await,
-        Order::CloseKeys { id } => match backups.layout(id) {
+        Order::CloseKeys { id: None } => Box::pin(imports.close_before_load(consent)).await,
+        Order::CloseKeys { id: Some(id) } => match backups.layout(id) {
             Ok(layout) => Box::pin(imports.close_for_load(&layout)).await,
             Err(refusal) => Err(refusal.into()),
         },

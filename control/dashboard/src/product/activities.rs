@@ -41,7 +41,7 @@ pub enum Activity {
     Save,
     /// A command loads keys.
     Load,
-    /// A load has closed the product for clients. Its command may have ended.
+    /// The product is closed for a load, which may not have begun, or may have failed.
     ClosedForLoad,
 }
 
@@ -80,14 +80,15 @@ impl Operation {
         };
         match self {
             Self::Move => match activity {
-                RuleChange | Import | Save | Load | ClosedForLoad => true,
-                Move | MoveByKey { .. } | CleanUp | Promotion(_) => false,
+                RuleChange | Import | Save | Load => true,
+                // A closed product gets the groups and the rules that its load needs.
+                Move | MoveByKey { .. } | CleanUp | Promotion(_) | ClosedForLoad => false,
             },
             Self::RuleChange => match activity {
-                Move | MoveByKey { .. } | CleanUp | Import | Save | Load | ClosedForLoad => true,
+                Move | MoveByKey { .. } | CleanUp | Import | Save | Load => true,
                 Promotion(group) => product.used_groups().contains(&group),
-                // It completes that one first.
-                RuleChange => false,
+                // It completes an earlier change of rules first.
+                RuleChange | ClosedForLoad => false,
             },
             Self::PlannedPromotion(own) => match activity {
                 Promotion(group) => group == own,
@@ -172,7 +173,7 @@ impl fmt::Display for Activity {
             Self::Promotion(group) => write!(f, "group {group} promotes a replica"),
             Self::Save => write!(f, "keys are being saved"),
             Self::Load => write!(f, "keys are being loaded"),
-            Self::ClosedForLoad => write!(f, "a load has closed the product"),
+            Self::ClosedForLoad => write!(f, "the product is closed for a load"),
         }
     }
 }
@@ -304,8 +305,8 @@ mod tests {
         let columns =
             [Move, BY_KEY, CleanUp, RuleChange, Promotion(1), Import, Save, Load, ClosedForLoad];
         for (operation, row) in [
-            (Operation::Move, "...x.xxxx"),
-            (Operation::RuleChange, "xxx.xxxxx"),
+            (Operation::Move, "...x.xxx."),
+            (Operation::RuleChange, "xxx.xxxx."),
             (Operation::PlannedPromotion(1), ".x..x...."),
             (Operation::PlannedPromotion(3), "........."),
             (Operation::GroupChange(1), "....x...."),

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use integration::log::note_fault;
 use integration::wait::let_pass;
-use integration::{DEADLINE, RedisServer, wait_until};
+use integration::{DEADLINE, KeywayDashboard, RedisServer, wait_until};
+use tempfile::TempDir;
 
-use super::Plain;
 use super::imports::{send, source};
+use super::{Plain, proxy_of};
 use crate::clients::ask;
 
 /// Starts a load whose writes wait until the test sends CLIENT UNPAUSE to the server.
@@ -70,7 +71,7 @@ fn an_exclusive_load_keeps_clients_out_until_it_has_ended_or_an_operator_decides
     product.wait_reply(&push, "-LOADING");
     product.expect("status", "a load has not ended");
     product.refuse("import cancel --yes", "no import runs");
-    product.refuse("keys save other", "a load has closed the product");
+    product.refuse("keys save other", "the product is closed for a load");
     product.refuse("keys open", "only a part of the keys");
     product.refuse("keys load backup --exclusive --match none", "no key of the files matches");
     assert!(product.reply(&push).starts_with("-LOADING"));
@@ -100,6 +101,28 @@ fn an_operator_can_open_a_product_whose_load_has_failed() {
     );
     product.expect("keys open --yes", "serves clients");
     product.wait_reply("SET a 1", "+OK");
+}
+
+#[test]
+fn a_closed_product_gets_its_groups_and_rules_before_any_client_writes() {
+    let lost = emptied_product();
+    lost.refuse("keys close", "all clients would get LOADING");
+    assert_eq!(lost.reply("SET a 1"), "+OK\r\n");
+
+    let dir = TempDir::new().unwrap();
+    let dashboard = KeywayDashboard::in_directory(dir.path());
+    dashboard.wait_product("it leads", DEADLINE, |_| true);
+    let servers = vec![source().redis7().start(), source().redis7().start()];
+    let product = Plain { proxy: proxy_of(&dashboard), dashboard, servers, dir };
+    product.expect("keys close", "clients get LOADING");
+    product.dashboard.add_servers(&Vec::from_iter(product.servers.iter().map(RedisServer::addr)));
+    product.expect("placement add @join:jobs*", "");
+    let push = format!("RPUSH {} new", queue());
+    product.wait_reply(&push, "-LOADING");
+
+    let backup = lost.dir.path().join("backup");
+    product.expect(&format!("keys load {} --exclusive", backup.display()), "2 keys were loaded");
+    assert_eq!(product.reply(&push), ":3\r\n");
 }
 
 #[test]

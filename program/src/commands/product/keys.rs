@@ -46,6 +46,11 @@ pub(crate) async fn run(
     Ok(match command {
         KeysCommand::Save(args) => Box::pin(save::run(dashboard, args, logins, is_json)).await?,
         KeysCommand::Load(args) => Box::pin(load::run(dashboard, args, logins, is_json)).await?,
+        KeysCommand::Close { .. } => {
+            dashboard.order(&Order::CloseKeys { id: None }).await?;
+            let text = "clients get LOADING until `keys load --exclusive` has ended";
+            if is_json { serde_json::to_string(text)? } else { text.to_owned() }
+        }
         KeysCommand::Open { .. } => {
             dashboard.order(&Order::OpenKeys { has_load_ended: false }).await?;
             let text = "the product serves clients";

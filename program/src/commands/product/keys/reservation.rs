@@ -113,7 +113,7 @@ impl<'a> Reservation<'a> {
 
     /// Returns when no client uses keys any more.
     pub(super) async fn close_product(&self) -> Result<()> {
-        let order = Order::CloseKeys { id: self.id.clone() };
+        let order = Order::CloseKeys { id: Some(self.id.clone()) };
         self.dashboard.order(&order).await.map(drop).context("close the product")
     }
 

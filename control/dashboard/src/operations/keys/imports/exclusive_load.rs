@@ -1,4 +1,4 @@
-//! Closes the product while `keys load --exclusive` runs, with the access of an import.
+//! Closes the product while `keys load --exclusive` runs, or from `keys close` on, with the access of an import.
 //!
 //! It stays closed if the command dies. Otherwise workers would find a part of the keys, and create the others anew.
 
@@ -11,7 +11,7 @@ use crate::control::guard::{self, Consent};
 use crate::error::Result;
 use crate::order::OrderResult;
 use crate::problem::Problem;
-use crate::product::{Activity, Product, Refusal};
+use crate::product::{Activity, Operation, Product, Refusal};
 
 impl Imports {
     fn is_running(&self, activity: Activity) -> bool {
@@ -24,16 +24,38 @@ impl Imports {
         layout: &KeyLayout,
     ) -> Result<OrderResult> {
         let _turn = self.stop().await;
+        self.record_load().await?;
+        close(&self.control, layout).await?;
+        Ok(OrderResult::Done)
+    }
+
+    /// Closes a product that may have no groups yet, so that no client creates a key before the load begins.
+    pub(in crate::operations::keys) async fn close_before_load(
+        &self,
+        consent: Consent,
+    ) -> Result<OrderResult> {
+        // Waiting for the turn would restart a running import.
+        self.control.admit(Operation::Load)?;
+        let _turn = self.stop().await;
+        let serves_keys = self.control.read(|product| {
+            product.access().is_open() && product.slots().iter().any(|slot| slot.group_id != 0)
+        });
+        let risk = "all clients would get LOADING until a load has ended, or until `keys open`";
+        guard::check(consent, serves_keys.then(|| risk.to_owned()))?;
+        self.record_load().await?;
+        set_access(&self.control, ClientAccess::Loading).await?;
+        Ok(OrderResult::Done)
+    }
+
+    /// ORDER: before the product is closed. A leader that finds it closed without this record would take that for an import.
+    async fn record_load(&self) -> Result<()> {
         if self.report().is_some() {
             return Err(Refusal::Busy(Activity::Import).into());
         }
         check_proxies(&self.control).await?;
-        // ORDER: a leader that finds a closed product without this record would take it for an import.
         let record =
             ImportRecord { is_load: true, sources: Vec::new(), ..self.record.borrow().clone() };
-        self.store(record).await?;
-        close(&self.control, layout).await?;
-        Ok(OrderResult::Done)
+        self.store(record).await
     }
 
     /// Opens the product. A load that has ended gives its consent itself.
@@ -71,9 +93,9 @@ impl Imports {
             let text = "keys are being loaded, and clients get LOADING meanwhile";
             return Some(Problem::new(ProblemKind::ExclusiveLoad, text).warning());
         }
-        let text = "a load has not ended, so clients get LOADING: repeat it with `--exclusive \
-                    --replace`, \
-                    or accept a part of the keys with `keyway admin keys open --yes`";
+        let text = "a load has not ended, so clients get LOADING: run `keyway admin keys load \
+                    DIRECTORY --exclusive`, after a failure with `--replace`. `keyway admin keys \
+                    open --yes` accepts a part of the keys instead";
         Some(Problem::new(ProblemKind::ExclusiveLoad, text))
     }
 }
