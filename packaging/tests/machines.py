@@ -3,6 +3,7 @@
 import contextlib
 import ctypes
 import os
+import shutil
 import signal
 import subprocess
 from pathlib import Path
@@ -12,6 +13,9 @@ from support import PATIENCE, run, wait_until
 SUBNET = "127.77.0."
 PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 CLONE_NEWNET = 0x40000000
+
+# The machines have no network beyond their own, so they have all packages that the manual installs.
+PACKAGES = ["sudo", "procps", "redis-server", "etcd-server", "haproxy", "restic"]
 
 # nspawn leaves a reboot to its caller, with this status.
 BOOT = """for group in $GROUPS_OF_MACHINE; do echo $$ >$group/cgroup.procs; done
@@ -65,13 +69,19 @@ class Machines:
             (self.dir / name).write_text(text)
             (self.dir / name).chmod(0o755)
 
-    def boot(self, host):
+    def erase(self, host):
+        """Gives a machine that is off the files of a fresh Debian."""
         number, root = self.numbers[host], self.dir / host
+        shutil.rmtree(root, ignore_errors=True)
         run("cp", "--archive", self.template, root)
         # As in Debian, the machine's own name is a loopback address.
         (root / "etc/hosts").write_text((self.dir / "hosts").read_text().replace(f"{SUBNET}{number} ", "127.0.1.1 "))
         (root / "etc/machine-id").write_text("")
         (root / "etc/hostname").write_text("localhost\n")
+
+    def boot(self, host):
+        number, root = self.numbers[host], self.dir / host
+        self.erase(host)
         owner = self.case.start("network", "unshare", "--net", "sleep", "infinity")
         network = Path(f"/proc/{owner.pid}/ns/net")
         wait_until("the namespace exists", lambda: network.readlink() != Path("/proc/thread-self/ns/net").readlink())

@@ -6,7 +6,7 @@ import re
 import ssl
 import unittest
 
-from machines import SUBNET, Machines, make_root
+from machines import PACKAGES, SUBNET, Machines, make_root
 from support import ROOT, Case, Writer, client, dist, run, wait_until
 
 # The fourth machine has a name, and the others have addresses.
@@ -34,7 +34,7 @@ class Upkeep(Case):
         super().setUp()
         template = os.environ.get("KEYWAY_DEBIAN_ROOT") or self.dir / "debian"
         if not os.path.exists(template):
-            make_root(template, ["sudo", "procps", "redis-server", "etcd-server", "haproxy"])
+            make_root(template, PACKAGES)
         (self.dir / dist("*.deb").name).write_bytes(dist("*.deb").read_bytes())
         self.machines = Machines(self, template, HOSTS)
         run("dpkg-deb", "--extract", dist("*.deb"), self.dir / "package")

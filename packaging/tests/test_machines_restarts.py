@@ -15,7 +15,7 @@ import time
 import unittest
 
 import redis
-from machines import SUBNET, Machines, make_root
+from machines import PACKAGES, SUBNET, Machines, make_root
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 from support import PATIENCE, ROOT, Case, dist, run, wait_until
@@ -67,7 +67,7 @@ class Restarts(Case):
     def install(self, *options):
         template = os.environ.get("KEYWAY_DEBIAN_ROOT") or self.dir / "debian"
         if not os.path.exists(template):
-            make_root(template, ["sudo", "procps", "redis-server", "etcd-server", "haproxy"])
+            make_root(template, PACKAGES)
         self.random = random.Random(os.environ.get("KEYWAY_CHAOS_SEED", "1"))
         self.machines = Machines(self, template, {host: number for number, host in enumerate(HOSTS, 1)})
         run("dpkg-deb", "--extract", dist("*.deb"), self.dir / "package")
