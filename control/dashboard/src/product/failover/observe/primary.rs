@@ -8,6 +8,7 @@ use crate::product::failover::judge::primary::PrimaryFinding;
 use crate::product::failover::lineage::{
     BeforeRestart, Impostor, KnownServer, RestartLoss, Standing,
 };
+use crate::product::failover::order::Proof;
 use crate::product::server_state::{Position, ServerState};
 
 impl Comparing<'_> {
@@ -86,9 +87,9 @@ impl Comparing<'_> {
         let has_restarted = self.has_restarted(self.addr);
         let mut known = self.lineage.server(addr);
         known.forget_files();
-        if self.prove(self.addr, addr).is_some() {
+        if let Some(proof) = self.prove(self.addr, addr) {
             if has_restarted && self.lineage.extent(primary).is_none() {
-                known.before_restart = self.place_before_restart(addr);
+                known.before_restart = self.place_before_restart(addr, proof);
             }
             return known;
         }
@@ -101,7 +102,7 @@ impl Comparing<'_> {
     }
 
     /// An append-only file has no replication id. The best replicas can still take over if the primary crashes again.
-    fn place_before_restart(&self, addr: &str) -> Option<BeforeRestart> {
+    fn place_before_restart(&self, addr: &str, proof: Proof) -> Option<BeforeRestart> {
         let state = self.state(addr)?;
         if self.lineage.extent(state).is_none() {
             // It may be from the restart before.
@@ -109,10 +110,10 @@ impl Comparing<'_> {
         }
         let offset = |state| self.lineage.extent(state).map(|extent| extent.offset);
         let is_best = self.answering().all(|(_, other)| offset(other) <= offset(state));
-        let is_current = is_best
-            && state.link.is_some()
-            && self.currency(addr).is_ok()
-            && self.reaches_stream_of(addr);
+        // Published messages make the stream longer than the file, but are in neither file.
+        let has_no_more = proof == Proof::Files || self.reaches_stream_of(addr);
+        let is_current =
+            is_best && state.link.is_some() && self.currency(addr).is_ok() && has_no_more;
         let position = Position { id: state.history.clone()?, offset: state.offset };
         is_current.then_some(BeforeRestart { position, time: self.scene.now })
     }

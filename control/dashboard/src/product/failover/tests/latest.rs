@@ -261,3 +261,18 @@ fn the_files_of_a_busy_group_are_ordered_if_they_differ_by_more_than_its_offsets
         assert!(!compared.steps.contains(&follow(R)));
     }
 }
+
+#[test]
+fn a_replica_takes_over_after_a_second_crash_although_its_stream_had_messages() {
+    let mut world = World::unknown();
+    world.group.servers.pop();
+    for _ in 0..2 {
+        world.set(P, primary("p1", "a", 500, &file(9000, "")));
+        world.set(R, replica("r1", "a", 500, &file(4000, UP))).look();
+    }
+    // The last 300 bytes of the stream were published messages.
+    world.set(P, primary("p2", "b", 0, &file(9100, "")));
+    world.set(R, replica("r1", "a", 900, &file(4100, ""))).look();
+    assert_eq!(world.look().primary, PrimaryState::Serving);
+    assert_eq!(world.die().steps(), [park(R), take_over(R)]);
+}
