@@ -331,7 +331,8 @@ settings! {
     compat: Compat = Compat::Auto;
     /// Requests with keys in several slots that cannot be split, such as SUNION, RENAME or a
     /// transaction. `auto`: allowed while one server has all slots. `strict`: always refused with a
-    /// CROSSSLOT error, so that an application is ready for several servers. `merge`: as `auto`, and
+    /// CROSSSLOT error, so that an application is ready for several servers. With several servers, so is
+    /// a script that builds keys which no placement rule covers. `merge`: as `auto`, and
     /// with several servers, the proxy itself computes SUNION, SINTER, SDIFF, SINTERCARD, ZUNION,
     /// ZINTER, ZDIFF, PFCOUNT, XREAD and SORT.
     cross_slot: CrossSlot = CrossSlot::Auto;

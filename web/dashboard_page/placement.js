@@ -9,6 +9,7 @@ import { fixed } from "./texts.js";
  * @typedef {object} Advice
  * @property {{rule: string, framework: ?string, keys: number, requests: ?number, share?: ?number, needs?: {example: string, calls: number}[]}[]} rules
  * @property {{prefix: string, keys: number}[]} [spreadable]
+ * @property {{rule: string, replacements: string[]}[]} [needless]
  * @property {string[]} [assumed]
  * @property {boolean} needs_split
  * @property {"ready" | "unknown" | "not_ready"} [verdict] A leader of an earlier version gives none.
@@ -85,6 +86,12 @@ function spreading(prefixes) {
   return prefixes.length === 0 ? [] : [`The rules also gather ${sizes}. If no script uses these keys, leave them spread with \`${command}\`.`];
 }
 
+/** @param {{rule: string, replacements: string[]}} needless */
+function needlessText({ rule, replacements }) {
+  const first = replacements.length === 0 ? "" : ` if you first add \`${replacements.join("` and `")}\``;
+  return `No record needs \`${rule}\`${first}.`;
+}
+
 /** @param {(order: import("./product.js").Order) => Promise<unknown>} send */
 export async function suggestRules(send) {
   const title = "Suggested rules";
@@ -98,6 +105,7 @@ export async function suggestRules(send) {
     `${name}${advice.rules.length > 0 ? " with these rules" : ""}: ${[meaning, ...advice.failing ?? [], ...advice.unknown ?? []].join("; ")}.`,
     ...(advice.assumed ?? []).map((text) => `Assumed: ${text}.`),
     ...spreading(advice.spreadable ?? []),
+    ...(advice.needless ?? []).map(needlessText),
     ...advice.needs_split ? ['These transactions need `cross_slot_transactions = "split"` on all proxies, and are then atomic per server only.'] : [],
     `Minutes of records: ${numbers.count(Math.floor((advice.recorded_seconds ?? 0) / 60))}. A request or a script that has not run in this time is not covered.`,
     ...advice.warnings.map((text) => `Note: ${text}.`),

@@ -147,6 +147,7 @@ fn routes(app: &mut web::ServiceConfig) {
         .route("/api/proxy/placement/{xauth}", put().to(placement::set))
         .route("/api/proxy/placement/change/{xauth}", web::post().to(placement::change))
         .route("/api/proxy/placement/dismiss/{xauth}", put().to(placement::dismiss))
+        .route("/api/proxy/placement/vouches/{xauth}", put().to(placement::vouch))
         .route("/api/proxy/placement/plan/{xauth}", web::post().to(placement::plan))
         .route("/api/proxy/placement/suggest/{xauth}", web::post().to(placement::suggest))
         .route("/api/proxy/sentinels/{xauth}", put().to(commands::set_sentinels))

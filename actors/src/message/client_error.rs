@@ -426,6 +426,7 @@ pub(crate) mod text {
     pub(crate) const LOADING_NOT_ONLINE: &str = "LOADING router is not online";
     pub(crate) const MAX_CLIENTS: &str = "ERR max number of clients reached";
     pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot: see `keyway admin placement suggest`";
+    pub(crate) const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
     pub(crate) const ACL_UNCHECKED: &str = "ERR the servers could not check the user with ACL \
          GETUSER and ACL DRYRUN, the request was not executed";
     pub(crate) const CERTIFIED_USER_DISABLED: &str =

@@ -5,7 +5,7 @@
 //!
 //! Invariant R-5: no request is sent with a slot of earlier rules.
 
-use command::{Args, Plan};
+use command::{Args, FanOutRequest, Plan};
 use routing::SlotId;
 use routing::placement::{KeySlots, RuleSet};
 
@@ -55,6 +55,11 @@ impl RouterActor {
                 continue;
             }
             worker.with_args(frame, |args| {
+                if let Waiting::Request(request) = waiting
+                    && worker.commands.plan_in(args, slots).plan.search_command().is_some()
+                {
+                    return plan_search_again(request, slots);
+                }
                 // Other requests without keys are meant for the server of their slot, which stays the same.
                 let follows_database = match waiting {
                     Waiting::Request(request) => {
@@ -95,4 +100,12 @@ fn plan_again(worker: &Worker, request: &mut RouteRequest, args: &Args<'_>, slot
             Plan::EvalSha { keys, .. } => keys,
             _ => None,
         };
+}
+
+/// Unless the new rules keep its database in one slot, a command of a search module needs a server with all slots.
+fn plan_search_again(request: &mut RouteRequest, slots: KeySlots<'_>) {
+    let slot = slots.slot_of_indexes();
+    let all_slots = || Box::new(FanOutRequest::unsplittable(slots.key_space().slots()));
+    request.slot = slot.unwrap_or_default();
+    request.fan_out = slot.is_none().then(all_slots);
 }

@@ -52,6 +52,8 @@ pub(super) fn publish_table(router: &mut RouterActor) {
     let primaries = table.assignments().map(|(_, slot)| slot.primary.as_ref());
     worker.servers.slot_owners.set(primaries, &worker.stats.backends);
     worker.servers.slot_owners.set_layout(router.server_list.layout.clone());
+    let with_slots = router.server_list.all();
+    worker.shared.placement.set_several_servers(with_slots.len() > 1);
     // ORDER: the subscribers use the owners of the slots.
-    worker.servers.with_slots.send_replace(router.server_list.all());
+    worker.servers.with_slots.send_replace(with_slots);
 }

@@ -13,7 +13,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use command::monitor::{MonitorLine, ScriptCall, ScriptName, may_concern_script, parse};
-use config::KeyNames;
 use net::client::within;
 use net::{ClientError, Connector, RedisClient};
 use routing::BackendAddr;
@@ -22,6 +21,7 @@ use slog::debug;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use crate::scripts::ScriptDigest;
 use crate::server_state::slot_owners::Layout;
 use crate::worker::Worker;
 
@@ -125,7 +125,26 @@ impl ScriptObserver {
             .connection_name
             .open(&self.server, || connector.connect(LINE_BYTES_MAX))
             .await?;
+        self.fetch_texts(&mut conn).await?;
         conn.execute(&[b"MONITOR"]).await.map(|_| conn)
+    }
+
+    /// Asks once for each awaited script whose text no client has sent. Valkey 8 and later show it, and other servers refuse.
+    async fn fetch_texts(&self, conn: &mut RedisClient) -> Result<(), ClientError> {
+        let awaited = self.wishes.awaited.borrow().clone();
+        for (name, _) in awaited {
+            let is_wanted = self.worker.key_uses().known_script(&name).is_some_and(|script| {
+                script.lacks_text() && !std::mem::replace(&mut script.is_server_asked, true)
+            });
+            if is_wanted
+                && let Some(digest) = ScriptDigest::parse(&name)
+                && let Some(text) = conn.request(&[b"SCRIPT", b"SHOW", &name]).await?.as_bytes()
+                && ScriptDigest::of(text) == digest
+            {
+                self.worker.shared.scripts.insert(digest, text);
+            }
+        }
+        Ok(())
     }
 
     async fn read(&mut self, mut conn: RedisClient) -> Result<(), ClientError> {
@@ -197,14 +216,7 @@ impl ScriptObserver {
         {
             return;
         }
-        // The dashboard shows this problem to readers who may lack the password of the proxy.
-        let config = &shared.settings.config;
-        let is_shown = config.key_names == KeyNames::Show && !config.protects_key_names();
-        let key = if is_shown {
-            format!("the key `{:.200}`", key.escape_ascii().to_string())
-        } else {
-            "a key".to_owned()
-        };
+        let key = shared.key_in_problem(key);
         shared.placement.set_misplaced(Some(format!(
             "a script writes {key} on a server that does not have its slot, so other commands do \
              not find it and a migration leaves it behind: see `keyway admin placement suggest`"

@@ -70,6 +70,7 @@ stages! {
     holding::GateLimit,
     holding::EarlierReplies,
     key_uses::ScriptObservation,
+    key_uses::ScriptCoverage,
     user_limits::RateLimit,
     permissions::PermissionCheck,
     // From here on, a request passes each stage once, and cannot wait.

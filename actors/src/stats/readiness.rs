@@ -29,6 +29,8 @@ pub enum Reason {
     Keys,
     /// It is a command of a module, and its keys are unknown or not among its arguments.
     UnknownKeys,
+    /// It uses a search index, and no rule keeps its database in one slot.
+    Index,
     /// A BY or GET pattern of SORT selects keys in other slots.
     Patterns,
     /// The keys of the transaction, or of WATCH, are in several slots.
@@ -45,7 +47,7 @@ impl Reason {
     pub const fn text(self) -> &'static str {
         match self {
             Self::Keys => "its keys are in several slots",
-            Self::UnknownKeys => "the proxy cannot find all its keys in the request",
+            Self::UnknownKeys | Self::Index => "the proxy cannot find all its keys in the request",
             Self::Patterns => "its BY or GET pattern selects keys in other slots",
             Self::Transaction => "the keys of its transaction are in several slots",
             Self::AllServers => "it concerns all servers and is part of a transaction",
@@ -140,7 +142,7 @@ impl Readiness {
         let remains =
             |other| links.dropped > 0 || apart.contains(&UseKind::Atomic) || apart.contains(&other);
         self.entries.retain(|(_, reason), _| match reason {
-            Reason::Keys | Reason::Patterns => remains(UseKind::Declared),
+            Reason::Keys | Reason::Patterns | Reason::Index => remains(UseKind::Declared),
             Reason::Transaction => remains(UseKind::Splittable),
             _ => true,
         });

@@ -73,7 +73,10 @@ impl From<&Rejection> for RejectReason {
             | Rejection::GetKeysNoKeys
             | Rejection::GetKeysWrongArity
             | Rejection::GetKeysInvalidArguments => Self::Arguments,
-            Rejection::CrossSlot | Rejection::SortBy | Rejection::SortGet => Self::CrossSlot,
+            Rejection::CrossSlot
+            | Rejection::SortBy
+            | Rejection::SortGet
+            | Rejection::UncoveredScript => Self::CrossSlot,
             Rejection::ClusterDisabled
             | Rejection::UnknownKeys { .. }
             | Rejection::UnnamedKeys { .. }

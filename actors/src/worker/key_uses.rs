@@ -8,10 +8,14 @@
 //! Bounds: those of [`KeyLinks`]; [`SCRIPTS_MAX`] scripts per record.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::mem::{Discriminant, discriminant};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use command::{Args, Command};
-use routing::placement::{DeclaredKeys, Dismissal, KeyLinks, KeyUsage, ScriptReach, ScriptUse};
+use routing::placement::{
+    DeclaredKeys, Dismissal, KeyLinks, KeyUsage, Placement, ScriptAnalysis, ScriptPlace,
+    ScriptReach, ScriptUse, Vouches,
+};
 
 use crate::scripts::ScriptDigest;
 use crate::stats::readiness::Reason;
@@ -37,6 +41,9 @@ const KINDS_MAX: u32 = 12;
 const KEY_WORDS: usize = 6;
 const BEGINNINGS_MAX: [usize; 2] = [64, 16];
 
+/// The places of a script whose check is remembered.
+const COVERED_MAX: usize = 64;
+
 /// The bytes of an argument that decide its kind, and of a key that is shown.
 const ARGUMENT_BYTES_MAX: usize = 256;
 const KEY_BYTES_MAX: usize = 64;
@@ -45,13 +52,27 @@ const KEY_BYTES_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct KeyUses {
     records: [Mutex<UseRecord>; RECORDS],
-    /// That of earlier processes.
+    /// That of earlier processes, and all vouches.
     earlier: Mutex<KeyUsage>,
     /// The requests that have changed functions. BOUND: [`SCRIPTS_MAX`].
     libraries: Mutex<HashSet<ScriptDigest>>,
 }
 
 impl KeyUses {
+    pub(crate) fn is_vouched_for(&self, name: &[u8]) -> bool {
+        str::from_utf8(name).is_ok_and(|digest| locked(&self.earlier).vouches.has(digest))
+    }
+
+    /// Only the scripts that clients have sent to this process and that build keys, and the vouches.
+    pub(super) fn scripts_that_build_keys(&self) -> KeyUsage {
+        let vouches = locked(&self.earlier).vouches.clone();
+        let of_record = |record: &Mutex<UseRecord>| KeyUsage {
+            scripts: locked(record).sent_scripts(|script| script.findings.builds_keys),
+            ..KeyUsage::default()
+        };
+        KeyUsage { vouches, ..KeyUsage::joined(self.records.iter().map(of_record)) }
+    }
+
     /// Has functions observed like new ones, unless this request only loads the same code again.
     pub(crate) fn note_library(&self, request: &[u8]) {
         let mut known = locked(&self.libraries);
@@ -90,6 +111,11 @@ pub(crate) struct Script {
     pub(crate) known: ScriptUse,
     /// A client was permitted to send it.
     is_sent: bool,
+    /// A server was asked for its text.
+    pub(crate) is_server_asked: bool,
+    /// A client has got NOSCRIPT, so that it sends the text.
+    pub(crate) is_client_asked: bool,
+    covered: CoveredPlaces,
     observations: u32,
     due_ms: u64,
     /// A bit for each kind of each argument.
@@ -98,22 +124,32 @@ pub(crate) struct Script {
     beginnings: [[Vec<u32>; 2]; KEY_WORDS],
 }
 
+/// The places at which the rules are known to cover a script.
+#[derive(Debug, Default)]
+struct CoveredPlaces {
+    /// What the check has depended on: the version of the rules, and the kind of the reach, and whether the script had strayed.
+    basis: Option<(u64, Discriminant<ScriptReach>, bool)>,
+    /// BOUND: [`COVERED_MAX`].
+    places: Vec<ScriptPlace>,
+}
+
 impl UseRecord {
     /// A script, which is added if it is new. `None` if it needs no observation, or there is no room.
     pub(crate) fn with_script<T>(
         &mut self,
         name: &[u8],
-        reach: impl FnOnce() -> ScriptReach,
+        analyse: impl FnOnce() -> ScriptAnalysis,
         visit: impl FnOnce(&mut Script) -> T,
     ) -> Option<T> {
         if let Some(script) = self.scripts.get_mut(name) {
             // Clients send the text after NOSCRIPT.
             if script.known.reach == ScriptReach::Unknown {
-                script.known.reach = reach();
+                script.known.learn(analyse());
             }
             return (!script.is_plain()).then(|| visit(script));
         }
-        let new = Script { known: ScriptUse::with_reach(reach()), ..Script::default() };
+        let mut new = Script::default();
+        new.known.learn(analyse());
         // Clients that generate a script for each request must not take all room.
         if self.scripts.len() >= SCRIPTS_MAX >> u8::from(new.is_plain()) {
             self.links.dropped += u64::from(!new.is_plain());
@@ -127,18 +163,21 @@ impl UseRecord {
         self.scripts.get_mut(name)
     }
 
+    /// The scripts that clients have sent, and that are not proven harmless.
+    fn sent_scripts(&self, is_wanted: fn(&ScriptUse) -> bool) -> BTreeMap<String, ScriptUse> {
+        self.scripts
+            .iter()
+            .filter(|(_, script)| script.is_sent && !script.is_plain() && is_wanted(&script.known))
+            .map(|(name, script)| (name.escape_ascii().to_string(), script.known.clone()))
+            .collect()
+    }
+
     fn usage(&self) -> KeyUsage {
-        let named =
-            self.scripts.iter().map(|(name, script)| (name.escape_ascii().to_string(), script));
-        let (harmless, others): (Vec<_>, Vec<_>) = named.partition(|(_, script)| script.is_plain());
+        let harmless = self.scripts.iter().filter(|(_, script)| script.is_plain());
         KeyUsage {
             links: self.links.iter().cloned().collect(),
-            scripts: others
-                .into_iter()
-                .filter(|(_, it)| it.is_sent)
-                .map(|(name, it)| (name, it.known.clone()))
-                .collect(),
-            harmless: harmless.into_iter().map(|(name, _)| name).collect(),
+            scripts: self.sent_scripts(|_| true),
+            harmless: harmless.map(|(name, _)| name.escape_ascii().to_string()).collect(),
             unsolvable: self.unsolvable.clone(),
             dropped: self.links.dropped,
             ..KeyUsage::default()
@@ -186,6 +225,41 @@ impl Script {
         self.known.key = key.get(..KEY_BYTES_MAX).unwrap_or(key).escape_ascii().to_string();
         self.known.note(keys_of_call(database, args));
         self.is_sent = true;
+    }
+
+    pub(crate) fn lacks_text(&self) -> bool {
+        self.known.reach == ScriptReach::Unknown
+    }
+
+    /// Whether rules keep together all keys that the text shows for a call. `version` changes with the rules.
+    pub(crate) fn is_covered(
+        &mut self,
+        database: u16,
+        args: &Args<'_>,
+        placement: &Placement,
+        version: u64,
+    ) -> bool {
+        let Self { known, covered, .. } = self;
+        if !known.findings.builds_keys {
+            return true;
+        }
+        let basis = Some((version, discriminant(&known.reach), known.has_strayed));
+        if covered.basis != basis {
+            *covered = CoveredPlaces { basis, places: Vec::new() };
+        }
+        let call = known.call_with(keys_of_call(database, args));
+        if covered.places.iter().any(|place| place.covers(call)) {
+            return true;
+        }
+        let place = ScriptPlace::of(call);
+        if known.stays_with_key(&place, placement) {
+            return true;
+        }
+        let is_covered = known.is_covered_at(&place, placement);
+        if is_covered && covered.places.len() < COVERED_MAX {
+            covered.places.push(place);
+        }
+        is_covered
     }
 
     /// Whether a call is to be observed.
@@ -288,9 +362,10 @@ impl Shared {
         let KeyUses { records, earlier, .. } = &self.placement.uses;
         let earlier = locked(earlier).clone();
         let seconds = self.started.elapsed().as_secs().saturating_add(earlier.seconds);
-        let all = KeyUsage::joined(
+        let mut all = KeyUsage::joined(
             std::iter::once(earlier).chain(records.iter().map(|it| locked(it).usage())),
         );
+        self.add_texts(&mut all);
         let is_traffic = |name: &str| {
             self.commands.lookup(name.as_bytes()).is_some_and(|command| {
                 command.has_keys()
@@ -302,6 +377,30 @@ impl Shared {
                 .called_commands()
                 .any(|(name, counts)| counts.calls > counts.rejected && is_traffic(name));
         KeyUsage { seconds, has_requests, ..all }
+    }
+
+    /// Examines the scripts whose texts have arrived after their last calls.
+    fn add_texts(&self, usage: &mut KeyUsage) {
+        for (name, script) in &mut usage.scripts {
+            if script.reach == ScriptReach::Unknown {
+                script.learn(self.analyse_stored(name.as_bytes()));
+            }
+            if script.reach == ScriptReach::Declared {
+                usage.harmless.insert(name.clone());
+            }
+        }
+        usage.scripts.retain(|_, script| script.reach != ScriptReach::Declared);
+    }
+
+    /// What the text with this digest shows. The default if the proxy does not have it.
+    pub(crate) fn analyse_stored(&self, digest: &[u8]) -> ScriptAnalysis {
+        let text = ScriptDigest::parse(digest).and_then(|digest| self.scripts.get(digest));
+        text.map(|text| self.commands.analyse_script(&text)).unwrap_or_default()
+    }
+
+    /// Takes over the later decisions of an operator about scripts.
+    pub fn merge_vouches(&self, vouches: &Vouches) {
+        locked(&self.placement.uses.earlier).vouches.merge(vouches);
     }
 
     /// Continues the records of an earlier process.

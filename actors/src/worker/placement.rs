@@ -1,13 +1,15 @@
 //! The placement rules for the workers and for other threads, and the problems with them.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use config::KeyNames;
 use routing::SlotId;
-use routing::placement::{KeySlots, RuleSet};
+use routing::placement::{KeySlots, Placement, RuleSet};
 use tokio::time::Instant;
 
-use super::Worker;
+use super::{Shared, Worker};
 use crate::worker::key_uses::KeyUses;
 
 /// A script may be rare, so its problem is shown for so long.
@@ -44,10 +46,29 @@ pub struct SharedPlacement {
     /// The last ones that a dashboard has sent.
     requested: Mutex<Option<RuleSet>>,
     misplaced: Mutex<Option<(String, Instant)>>,
+    has_several_servers: AtomicBool,
+    /// The last check whether the rules cover all scripts.
+    coverage: Mutex<Option<CoverageCheck>>,
     pub(crate) uses: KeyUses,
 }
 
+/// A result that holds as long as the scripts and the rules stay the same.
+#[derive(Debug)]
+struct CoverageCheck {
+    /// The fingerprint of the scripts, and the rules.
+    basis: (u64, RuleSet),
+    problem: Option<String>,
+}
+
 impl SharedPlacement {
+    pub(crate) fn has_several_servers(&self) -> bool {
+        self.has_several_servers.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_several_servers(&self, has_several: bool) {
+        self.has_several_servers.store(has_several, Ordering::Relaxed);
+    }
+
     /// The current rules.
     #[must_use]
     pub fn rules(&self) -> RuleSet {
@@ -72,16 +93,57 @@ impl SharedPlacement {
     pub(crate) fn set_misplaced(&self, text: Option<String>) {
         *locked(&self.misplaced) = text.map(|text| (text, Instant::now()));
     }
+}
 
-    /// What an operator has to look at.
+impl Shared {
+    /// What is wrong with the rules, or with the keys of scripts.
     #[must_use]
-    pub fn problem(&self) -> Option<String> {
-        let pending = "a change of the placement rules is not complete, so requests for some keys wait or fail: if this stays, \
-                       repeat the command";
-        let is_pending = locked(&self.rules).next.is_some();
-        let misplaced =
-            locked(&self.misplaced).clone().filter(|(_, time)| time.elapsed() < PROBLEM_TIME);
-        is_pending.then(|| pending.to_owned()).or(misplaced.map(|(text, _)| text))
+    pub fn placement_problem(&self) -> Option<String> {
+        if locked(&self.placement.rules).next.is_some() {
+            let text = "a change of the placement rules is not complete, so requests for some keys \
+                        wait or fail: if this stays, repeat the command";
+            return Some(text.to_owned());
+        }
+        let misplaced = locked(&self.placement.misplaced).clone();
+        match misplaced {
+            Some((text, time)) if time.elapsed() < PROBLEM_TIME => Some(text),
+            _ => self.problem_of_uncovered_script(),
+        }
+    }
+
+    /// The text of a script shows before any observation that it can miss its keys.
+    fn problem_of_uncovered_script(&self) -> Option<String> {
+        if !self.placement.has_several_servers() {
+            return None;
+        }
+        let usage = self.placement.uses.scripts_that_build_keys();
+        let basis = (usage.fingerprint(), self.placement.rules());
+        let mut last = locked(&self.placement.coverage);
+        if let Some(check) = &*last
+            && check.basis == basis
+        {
+            return check.problem.clone();
+        }
+        let placement = Placement::new(self.commands.key_space(), &basis.1.rules);
+        let problem = usage.uncovered_script(&placement).map(|(name, key)| {
+            format!(
+                "the script {name} was called with {}, and no rule keeps its undeclared keys on \
+                 that server, so it can miss them and write them where nobody finds them: run \
+                 `keyway admin placement suggest --apply`",
+                self.key_in_problem(key)
+            )
+        });
+        *last = Some(CoverageCheck { basis, problem: problem.clone() });
+        problem
+    }
+
+    /// A key for the text of a problem. The dashboard shows that to readers who may lack the password of the proxy.
+    pub(crate) fn key_in_problem(&self, key: &[u8]) -> String {
+        let config = &self.settings.config;
+        if key.is_empty() || config.key_names != KeyNames::Show || config.protects_key_names() {
+            return "a key".to_owned();
+        }
+        format!("the key `{:.200}`", key.escape_ascii().to_string())
     }
 }
 

@@ -1,7 +1,7 @@
 //! Placement rules in the admin APIs of proxies and dashboards.
 
 use routing::placement::{
-    Judgement, KeyUsage, PlacementRule, RuleEdit, RuleNeed, RuleReplacement, RuleSet,
+    Judgement, KeyUsage, NeedlessRule, PlacementRule, RuleEdit, RuleNeed, RuleReplacement, RuleSet,
 };
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +12,9 @@ pub const PLACEMENT_PATH: &str = "placement/{xauth}";
 
 /// The path of the request that dismisses records of a proxy.
 pub const DISMISS_PATH: &str = "placement/dismiss/{xauth}";
+
+/// The path of the request that gives a proxy the scripts for which operators vouch.
+pub const VOUCHES_PATH: &str = "placement/vouches/{xauth}";
 
 /// Each request of this version has this header. A proxy with rules takes no slots from programs without it.
 /// Its value is 2 if the program also knows joins.
@@ -112,6 +115,10 @@ pub struct PlacementAdvice {
     pub spread: Vec<String>,
     /// Further ones that they gather although no record needs that, the largest first.
     pub spreadable: Vec<SpreadablePrefix>,
+    /// Those that could be spread, too, with `cross_slot_transactions = "split"`.
+    pub spreadable_after_split: Vec<String>,
+    /// The current joins that no record needs. Empty unless the verdict is `ready` without a change.
+    pub needless: Vec<NeedlessRule>,
     /// Whether transactions remain that need `cross_slot_transactions = "split"`.
     pub needs_split: bool,
     /// The requests for which there is no rule.

@@ -83,6 +83,9 @@ pub struct ProductReport {
     /// More about the last backups.
     #[serde(default)]
     pub backups: crate::backups::BackupStatus,
+    /// The digests of the scripts for which an operator vouches.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub vouched_scripts: Vec<String>,
     /// The last changes, the newest first.
     pub events: Vec<EventReport>,
 }

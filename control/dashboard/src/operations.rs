@@ -40,4 +40,5 @@ pub(crate) struct Operations {
     pub(crate) members: Rc<members::Members>,
     pub(crate) rule_turn: Rc<placement::RuleTurn>,
     pub(crate) records: Rc<placement::records::Records>,
+    pub(crate) crowding: Rc<placement::crowding::Crowding>,
 }

@@ -147,6 +147,14 @@ pub enum Order {
     },
     /// Removes records of the keys that clients use together, and returns their number.
     DismissRecords { records: Dismissal },
+    /// Lets the script with this digest need no rule, or withdraws that.
+    VouchForScript {
+        digest: String,
+        #[serde(default)]
+        is_withdrawn: bool,
+    },
+    /// Returns a line for each slot that has most keys or requests. Changes nothing.
+    FindCrowdedSlots,
     /// Adds Sentinels, which monitor all groups from then on.
     AddSentinels { addrs: Vec<String> },
     /// Removes a Sentinel. With `is_forced`, also if it does not answer.

@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use crate::error::TransferError;
 use crate::key_transfer::KeyTransfer;
+use crate::modules::{Modules, listed};
 use crate::prepare::{self, Method};
 use crate::request::TransferRequest;
 use crate::server::{ServerConn, ServerError};
@@ -36,12 +37,16 @@ const DATABASES: u32 = 16;
 /// Checks that the clients of these proxies allow the transfers. `is_ready`: see [`crate::is_ready`].
 ///
 /// # Errors
-/// They use scripts, and keys would move one by one, or leave the only server without the verdict `ready`.
+/// They use scripts, and keys would move one by one, or leave the only server without the verdict `ready`. Or they use
+/// search indexes that would not follow their keys.
 pub async fn check_clients(
     transfers: &[KeyTransfer],
     proxies: &[ReadinessReport],
     is_ready: bool,
 ) -> Result<(), TransferError> {
+    for transfer in transfers {
+        check_indexes(transfer).await?;
+    }
     let commands = proxies.iter().flat_map(|report| &report.commands);
     let scripts: BTreeSet<String> =
         commands.filter(|one| one.is_script).map(|one| one.command.to_uppercase()).collect();
@@ -80,6 +85,32 @@ pub async fn check_clients(
         }
     }
     Ok(())
+}
+
+/// Refuses to move the slot that gets the commands of search modules, unless the target can answer them afterwards.
+async fn check_indexes(transfer: &KeyTransfer) -> Result<(), TransferError> {
+    let TransferRequest { source, target, slots, .. } = &transfer.request;
+    let context = &transfer.context;
+    let slot = context.placement.of(0_u32).slot_of_indexes();
+    let Some(slot) = slot.filter(|slot| slots.contains(*slot)) else { return Ok(()) };
+    let indexes = Modules::of(&mut context.connect_unfenced(source).await?).await?.indexes;
+    if indexes.is_empty() {
+        return Ok(());
+    }
+    let present = Modules::of(&mut context.connect_unfenced(target).await?).await?.indexes;
+    let remedy = if !transfer.is_copy {
+        "searches would miss keys while these move one by one: move this slot by a copy".to_owned()
+    } else if indexes.is_subset(&present) {
+        return Ok(());
+    } else {
+        format!(
+            "no move carries an index: first create {} on {target}, with their aliases and \
+             synonyms",
+            listed(indexes.difference(&present))
+        )
+    };
+    let text = format!("slot {slot} has all keys of the search indexes of {source}, and {remedy}");
+    Err(TransferError::Unfit { text })
 }
 
 /// Refuses a move that is known to break a script. `slots`: how many move. `targets`: to how many servers.

@@ -108,7 +108,7 @@ pub use memory::{Obstacle, ObstacleKind, TransferNotes, megabytes};
 pub use observer::{ComparedKey, TransferObserver};
 pub use other_clients::OtherClients;
 pub use placement::{
-    ProxyReports, RuleChange, SlotPrimaries, advise, all_split, is_ready, usage_of,
+    FullestSlot, ProxyReports, RuleChange, SlotPrimaries, advise, all_split, is_ready, usage_of,
 };
 pub use prepare::{Method, check_servers};
 pub use rate_limiter::TransferLimits;

@@ -8,13 +8,15 @@
 //! While rules are [pending](routing::placement), no client uses these keys, and each is on its old server, its new one or both. So
 //! the stored rules are all the state there is: after a crash, [`RuleChange::resume`] searches again.
 //!
-//! | file          | content                                    |
-//! |---------------|--------------------------------------------|
-//! | `search.rs`   | finds the keys that are on a wrong server  |
-//! | `moving.rs`   | checks and moves them                      |
-//! | `advice.rs`   | suggests rules; `traffic.rs`               |
+//! | file              | content                                   |
+//! |-------------------|-------------------------------------------|
+//! | `search.rs`       | finds the keys that are on a wrong server |
+//! | `moving.rs`       | checks and moves them                     |
+//! | `advice.rs`       | suggests rules; `traffic.rs`              |
+//! | `fullest_slot.rs` | finds a slot with many keys               |
 
 mod advice;
+mod fullest_slot;
 mod moving;
 mod search;
 mod traffic;
@@ -35,6 +37,7 @@ use crate::other_clients::OtherClients;
 use crate::request::TransferContext;
 use crate::server::ServerError;
 pub use advice::{advise, all_split, is_ready, usage_of};
+pub use fullest_slot::FullestSlot;
 use moving::KeyMover;
 use search::{Goal, Misplaced};
 
@@ -133,7 +136,10 @@ impl RuleChange<'_> {
         let is_repaired = |link: &KeyLink| {
             link.kind == UseKind::Undeclared && link.is_apart(&old) && !link.is_apart(&new)
         };
-        usage_of(proxies).links.iter().any(is_repaired)
+        let usage = usage_of(proxies);
+        let covers_all_scripts =
+            usage.uncovered_script(&old).is_some() && usage.uncovered_script(&new).is_none();
+        covers_all_scripts || usage.links.iter().any(is_repaired)
     }
 
     /// Finds out what the change would do, and changes nothing.

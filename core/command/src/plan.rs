@@ -107,6 +107,21 @@ pub struct Planned<'t> {
 /// Up to this number of keys, comparing all of them is faster than hashing.
 const COMPARED_KEYS_MAX: usize = 16;
 
+impl Plan {
+    /// The name of its command, if that uses a search index.
+    #[must_use]
+    pub fn search_command(&self) -> Option<&str> {
+        match self {
+            Self::Reject(Rejection::UnnamedKeys { command })
+                if routing::placement::is_search_command(command.as_bytes()) =>
+            {
+                Some(command)
+            }
+            _ => None,
+        }
+    }
+}
+
 impl CommandTable {
     /// Decides how to handle a request, as if there were no placement rules.
     #[must_use]

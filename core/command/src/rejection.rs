@@ -92,6 +92,8 @@ pub enum Rejection {
         /// The full name of the command.
         command: Box<str>,
     },
+    /// The script builds keys that may be on another server than its declared ones.
+    UncoveredScript,
     /// The proxy never forwards the command.
     Refused {
         /// The full name of the command.
@@ -169,6 +171,7 @@ impl Rejection {
             | Self::GetKeysInvalidArguments
             | Self::UnknownKeys { .. }
             | Self::UnnamedKeys { .. }
+            | Self::UncoveredScript
             | Self::Refused { .. } => false,
         }
     }
@@ -223,6 +226,9 @@ impl Rejection {
                 b"' works only if one server has all slots, because it uses keys that the \
                   request does not name",
             ]),
+            Self::UncoveredScript => b"CROSSSLOT the script uses keys that it does not declare, \
+                and no rule keeps them together: see `keyway admin placement suggest`"
+                .to_vec(),
             Self::Refused { command, refusal } => one_line(&[
                 b"ERR command '",
                 command.as_bytes(),

@@ -27,22 +27,28 @@ mod shape;
 mod suggestion;
 mod usage;
 mod verdict;
+mod vouches;
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::{KeySpace, SlotId};
-pub use link::{KeyLink, KeyPair, UseKind};
+pub use link::{KeyLink, KeyPair, UseKind, is_search_command};
 pub use links::KeyLinks;
 use matcher::{Matcher, hashed_without_rules};
 pub use presets::{PRESETS, Preset};
 pub use rule::{PlacementRule, RuleError, escaped, unescaped};
 pub use rule_set::{JOINS_FORMAT, RULES_MAX, RuleEdit, RuleReplacement, RuleSet, TEXT_BYTES_MAX};
-pub use script::{DeclaredKeys, KeyText, ScriptReach, ScriptUse};
+pub use script::{
+    DeclaredKeys, KeyText, ScriptAnalysis, ScriptPlace, ScriptReach, ScriptUse, TextFindings,
+};
 pub use shape::prefixes_of;
-pub use suggestion::{RuleNeed, StoredKey, SuggestedRule, Suggestion, suggest};
+pub use suggestion::{
+    Evidence, NeedlessRule, RuleNeed, StoredKey, SuggestedRule, Suggestion, needless_rules, suggest,
+};
 pub use usage::{Dismissal, KeyUsage};
 pub use verdict::{Judgement, UsageVerdict};
+pub use vouches::Vouches;
 
 /// See the module. Clones share their rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -114,6 +120,17 @@ impl Placement {
 
     fn rules(&self) -> impl Iterator<Item = &PlacementRule> {
         self.ruled.iter().flat_map(|ruled| ruled.current.rules())
+    }
+
+    /// The last rule that puts all its keys into this slot.
+    #[must_use]
+    pub fn rule_gathering_in(&self, slot: SlotId) -> Option<&PlacementRule> {
+        let gathers = |rule: &&PlacementRule| {
+            let slots = self.of(rule.database().unwrap_or(0));
+            rule.fixed_tag().is_some()
+                && slots.current_slot_of(&rule.example(link::NEW_WORDS[0])) == slot
+        };
+        self.rules().filter(gathers).last()
     }
 
     /// The slots of the keys of one database.
@@ -273,6 +290,18 @@ impl<'p> KeySlots<'p> {
                 && rules().all(is_joined)
         };
         (decided || rules().any(joins_all)).then(|| self.slot_of(beginning))
+    }
+
+    /// The slot for the commands of search modules. `None` unless this is database 0, and all its keys have one slot.
+    ///
+    /// While rules are pending, any of these keys may be moving, so the result is [`SlotId::UNPLACED`].
+    #[must_use]
+    pub fn slot_of_indexes(self) -> Option<SlotId> {
+        if self.database != 0 {
+            return None;
+        }
+        let slot = self.slot_of_beginning(b"")?;
+        Some(if self.ruled?.next.is_some() { SlotId::UNPLACED } else { slot })
     }
 
     /// The same for another database.

@@ -11,13 +11,13 @@ use command::CommandTable;
 use command::monitor::{ScriptCall, parse};
 use libfuzzer_sys::fuzz_target;
 use routing::KeySpace;
-use routing::placement::{KeyLinks, KeyUsage, Placement, suggest};
+use routing::placement::{Evidence, KeyLinks, KeyUsage, Placement, suggest};
 
 static TABLE: LazyLock<CommandTable> =
     LazyLock::new(|| CommandTable::load().expect("load the table"));
 
 fuzz_target!(|input: &[u8]| {
-    let _ = TABLE.reach_of(input);
+    let _ = TABLE.analyse_script(input);
     let (mut call, mut links) = (None::<ScriptCall>, KeyLinks::default());
     for line in input.split(|byte| *byte == b'\n') {
         parse(&[line, b"\r\n"].concat(), |line| match &call {
@@ -28,7 +28,8 @@ fuzz_target!(|input: &[u8]| {
         });
     }
     let usage = KeyUsage { links: links.iter().cloned().collect(), ..KeyUsage::default() };
-    let rules = suggest(&[], &usage, &[], &[]).expect("nothing is spread").rules;
+    let evidence = Evidence { usage: &usage, stored: &[], splits: false };
+    let rules = suggest(&[], evidence, &[]).expect("nothing is spread").rules;
     let placement = Placement::new(KeySpace::Codis, &rules);
     assert!(!links.iter().any(|link| link.is_apart(&placement)), "{rules:?}");
 });

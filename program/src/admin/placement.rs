@@ -1,7 +1,7 @@
 //! Placement rules and suggestions as text.
 
 use admin_api::placement::{AdvisedRule, PlacementAdvice, RuleChangePlan, SpreadablePrefix};
-use routing::placement::{Judgement, PlacementRule, RuleNeed, RuleSet, UsageVerdict};
+use routing::placement::{Judgement, NeedlessRule, PlacementRule, RuleNeed, RuleSet, UsageVerdict};
 
 use super::text::{Cell, Mark, lay_out, printable};
 
@@ -39,6 +39,8 @@ pub(crate) fn advice(advice: &PlacementAdvice, is_applied: bool, has_colours: bo
         };
     }
     text += &spreadable(advice, has_colours);
+    text += &spreadable_after_split(&advice.spreadable_after_split);
+    text += &needless(&advice.needless);
     let is_ready = advice.judgement.verdict == UsageVerdict::Ready;
     if is_ready && advice.rules.is_empty() {
         text += "the requests so far need no further rule\n";
@@ -104,7 +106,8 @@ fn rule_table(rules: &[AdvisedRule], has_colours: bool) -> String {
         };
         text += &format!("`{rule}` is needed for:\n{}", String::from_iter(needs.iter().map(line)));
     }
-    text + "`keyway admin placement dismiss` forgets a command or a script that no application sends any more\n"
+    text + "`keyway admin placement dismiss` forgets a command or a script that no application sends any \
+            more, and `placement vouch` accepts a script that you know to be harmless\n"
 }
 
 /// The prefixes that can stay spread, and the command for that.
@@ -122,6 +125,35 @@ fn spreadable(advice: &PlacementAdvice, has_colours: bool) -> String {
         table(heads, advice.spreadable.iter().map(row), has_colours),
         command(advice.spread.iter().chain(advice.spreadable.iter().map(|one| &one.prefix)))
     )
+}
+
+fn spreadable_after_split(prefixes: &[String]) -> String {
+    if prefixes.is_empty() {
+        return String::new();
+    }
+    format!(
+        "only transactions keep these prefixes together: `{}`. They can be spread if all proxies \
+         have `cross_slot_transactions = \"split\"`\n",
+        printable(&prefixes.join("`, `"))
+    )
+}
+
+/// The rules that no record needs, and the commands that remove them.
+fn needless(all: &[NeedlessRule]) -> String {
+    if all.is_empty() {
+        return String::new();
+    }
+    // The text of a rule has no quote.
+    let quoted = |rule: &PlacementRule| format!(" '{rule}'");
+    let added: String = all.iter().flat_map(|one| &one.replacements).map(quoted).collect();
+    let removed: String = all.iter().map(|one| quoted(&one.rule)).collect();
+    let mut text = "no record needs these rules any more. If the records include your rare tasks, \
+                    remove them:\n"
+        .to_owned();
+    if !added.is_empty() {
+        text += &format!("keyway admin placement add{added}\n");
+    }
+    text + &format!("keyway admin placement remove{removed}\n\n")
 }
 
 fn command<'p>(prefixes: impl Iterator<Item = &'p String>) -> String {

@@ -6,7 +6,7 @@ use routing::placement::{PlacementRule, Preset, RuleSet, unescaped};
 /// A command for placement rules.
 #[derive(Subcommand)]
 pub(crate) enum PlacementCommand {
-    /// Show the rules in their order
+    /// Show the rules in their order, and the scripts for which an operator vouches
     List,
     /// Add rules. Keys that get another server are moved, and their requests wait meanwhile
     Add {
@@ -49,12 +49,20 @@ pub(crate) enum PlacementCommand {
         #[arg(long, conflicts_with = "command")]
         all: bool,
     },
+    /// Declare that a script needs no further rule: it only uses keys in the slot of those that it declares. If that is wrong, it misses keys without an error
+    Vouch {
+        /// The 40 digits of the script, as `suggest` shows them
+        digest: String,
+        /// Take that back
+        #[arg(long)]
+        withdraw: bool,
+    },
 }
 
 impl PlacementCommand {
     pub(crate) fn is_confirmed(&self) -> bool {
         match self {
-            Self::List | Self::Dismiss { .. } => false,
+            Self::List | Self::Dismiss { .. } | Self::Vouch { .. } => false,
             Self::Add { change, .. }
             | Self::Remove { change, .. }
             | Self::Suggest { change, .. } => change.yes,

@@ -141,14 +141,14 @@ async fn run_for_proxy(args: &AdminArgs, config: Option<Config>) -> Result<(), F
     Ok(output::print(format!("{text}{end}").as_bytes())?)
 }
 
-/// The first proxy runs a command for all, but each dismisses its own records.
+/// The first proxy runs a command for all, but each changes its own records.
 async fn run_placement(
     args: &AdminArgs,
     command: &PlacementCommand,
     first: &str,
     config: Option<&Config>,
 ) -> Result<(), Failure> {
-    if matches!(command, PlacementCommand::Dismiss { .. }) {
+    if matches!(command, PlacementCommand::Dismiss { .. } | PlacementCommand::Vouch { .. }) {
         for other in args.proxy.iter().skip(1) {
             let proxy = authenticate(other.as_str(), args, config).await?;
             placement::run(&Owner::Proxy(&proxy, Vec::new()), command, args.json).await?;

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use admin_api::placement::{
     DISMISS_PATH, PLACEMENT_PATH, PlacementAdvice, PlacementReport, PlacementRequest,
-    RuleChangePlan,
+    RuleChangePlan, VOUCHES_PATH,
 };
 use admin_api::readiness::{OtherClient, READINESS_PATH, ReadinessReport};
 use anyhow::{Context as _, Result, ensure};
 use dashboard::Order;
 use routing::placement::{Dismissal, RuleEdit, RuleSet, UsageVerdict, unescaped};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -39,14 +40,57 @@ pub(super) enum Owner<'a> {
     Proxy(&'a Proxy, Vec<String>),
 }
 
+/// The output of `placement list`.
+#[derive(Serialize)]
+struct Listing {
+    #[serde(flatten)]
+    placement: RuleSet,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    vouched_scripts: Vec<String>,
+}
+
+impl Listing {
+    fn text(&self) -> String {
+        let line =
+            |digest: &String| format!("an operator vouches for the script {}\n", printable(digest));
+        let vouches: String = self.vouched_scripts.iter().map(line).collect();
+        placement::rules(&self.placement) + &vouches
+    }
+}
+
 impl Owner<'_> {
     async fn rules(&self) -> Result<RuleSet> {
-        match self {
-            Self::Dashboard(dashboard) => Ok(dashboard.product().await?.placement),
+        Ok(self.listing().await?.placement)
+    }
+
+    async fn listing(&self) -> Result<Listing> {
+        Ok(match self {
+            Self::Dashboard(dashboard) => {
+                let product = dashboard.product().await?;
+                Listing { placement: product.placement, vouched_scripts: product.vouched_scripts }
+            }
             Self::Proxy(proxy, _) => {
-                Ok(read::<PlacementReport>(&proxy.get(PLACEMENT_PATH).await?)?.placement)
+                let report: PlacementReport = read(&proxy.get(PLACEMENT_PATH).await?)?;
+                let vouched_scripts = report.usage.unwrap_or_default().vouches.digests();
+                Listing { placement: report.placement, vouched_scripts }
+            }
+        })
+    }
+
+    async fn vouch(&self, digest: &str, is_withdrawn: bool) -> Result<()> {
+        match self {
+            Self::Dashboard(dashboard) => {
+                let digest = digest.to_owned();
+                dashboard.order(&Order::VouchForScript { digest, is_withdrawn }).await?;
+            }
+            Self::Proxy(proxy, _) => {
+                let report: PlacementReport = read(&proxy.get(PLACEMENT_PATH).await?)?;
+                let mut vouches = report.usage.unwrap_or_default().vouches;
+                vouches.decide(digest, is_withdrawn)?;
+                proxy.put(VOUCHES_PATH, serde_json::to_vec(&vouches)?).await?;
             }
         }
+        Ok(())
     }
 
     pub(super) async fn advice(&self) -> Result<PlacementAdvice> {
@@ -146,6 +190,10 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let plan = match command {
         PlacementCommand::List => None,
+        PlacementCommand::Vouch { digest, withdraw } => {
+            owner.vouch(digest, *withdraw).await?;
+            None
+        }
         PlacementCommand::Add { rules, before, change } => {
             owner
                 .change(
@@ -181,8 +229,8 @@ pub(super) async fn run(
         Some(plan) => {
             format!("the rules would be:\n{}", placement::rules(&RuleSet::of(plan.rules)))
         }
-        None if is_json => serde_json::to_string(&owner.rules().await?)?,
-        None => placement::rules(&owner.rules().await?),
+        None if is_json => serde_json::to_string(&owner.listing().await?)?,
+        None => owner.listing().await?.text(),
     })?)
 }
 

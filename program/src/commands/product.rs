@@ -192,6 +192,7 @@ async fn rebalance(
     if waits {
         progress::wait_arrived(dashboard, &BTreeMap::new()).await?;
     }
+    warn_of_crowded_slots(dashboard).await;
     let order = Order::Rebalance { is_confirmed, by, allow };
     let body = dashboard.migration_order(&order, is_confirmed).await?;
     let plan: BTreeMap<u16, u16> =
@@ -213,6 +214,15 @@ async fn rebalance(
         return Ok(format!("{}: {} slots have moved", dashboard.addr, plan.len()));
     }
     Ok(if is_json { body } else { product::plan(&plan, by, is_confirmed) })
+}
+
+/// Earlier versions do not have this order, and the rebalance reports any other failure itself.
+async fn warn_of_crowded_slots(dashboard: &Client<'_>) {
+    if let Ok(body) = dashboard.order(&Order::FindCrowdedSlots).await
+        && let Ok(text) = admin_api::from_json::<String>(&body)
+    {
+        text.lines().for_each(warn);
+    }
 }
 
 /// The text of an order, with the address of a proxy as the user has given it instead of its token.

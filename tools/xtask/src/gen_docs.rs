@@ -201,7 +201,7 @@ Some modules describe fewer keys than their commands use. The proxy corrects the
 |---|---|
 | JSON.MGET | split over the backends |
 | JSON.MSET, CMS.MERGE, TDIGEST.MERGE, TS.MADD, TS.CREATERULE, TS.DELETERULE | all keys in one slot |
-| `FT.*`, except for the commands for suggestions (`FT.SUG*`) | refused: an index only contains the keys of its own server |
+| `FT.*`, except for the commands for suggestions (`FT.SUG*`) | refused, unless [a rule keeps database 0 in one slot](placement.md#search-indexes): an index only contains the keys of its own server |
 | TS.MGET, TS.MRANGE, TS.MREVRANGE, TS.QUERYINDEX, TS.QUERYLABELS | refused: they search all keys |
 | TS.READ with BLOCK | refused, also with one server: it blocks its connection |
 

@@ -158,6 +158,7 @@ pub(super) fn report(
         is_import_finished: overview.is_import_finished,
         last_backup: overview.last_backup_ms.map(|time| time / 1000),
         backups: overview.backups.clone(),
+        vouched_scripts: overview.vouched_scripts.clone(),
         events: overview.events.iter().rev().cloned().collect(),
     };
     set_problems(&mut report, overview.problems.iter().map(problem).collect());

@@ -92,6 +92,13 @@ pub(crate) async fn dismiss(request: HttpRequest, admin: AdminData, body: Payloa
     Ok(reply::json(&admin.workers.dismiss(dismissal).await))
 }
 
+/// `PUT placement/vouches`: takes over the later decisions about the scripts for which operators vouch.
+pub(crate) async fn vouch(request: HttpRequest, admin: AdminData, body: Payload) -> Response {
+    accept(&request, &admin, "placement/vouches")?;
+    admin.shared.merge_vouches(&read_json(&request, body).await?);
+    Ok(reply::ok())
+}
+
 async fn accepted<T: DeserializeOwned + Serialize>(
     request: &HttpRequest,
     admin: &Admin,

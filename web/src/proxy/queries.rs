@@ -163,7 +163,7 @@ pub(crate) async fn live(request: HttpRequest, admin: AdminData) -> Response {
     }
     let (slowest, unready) = tokio::join!(slow::slowest(&admin), readiness::commands(&admin));
     let mut live = Live::of(View::now(&admin).await?, slowest, unready, SystemTime::now());
-    live.placement_problem = admin.shared.placement.problem();
+    live.placement_problem = admin.shared.placement_problem();
     Ok(reply::compact_json(&live))
 }
 

@@ -202,7 +202,7 @@ impl Registration {
             sightings: shared.in_sync.probes.sightings(),
             is_cut_off: state.is_cut_off,
             placement: shared.placement.rules(),
-            placement_problem: shared.placement.problem(),
+            placement_problem: shared.placement_problem(),
             refusals: shared
                 .refusals
                 .causes(u64::try_from(shared.started.elapsed().as_millis()).unwrap_or(u64::MAX)),

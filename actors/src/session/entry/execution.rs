@@ -10,7 +10,7 @@ use resp::request::RequestFramer;
 
 use super::planning::note_unready;
 use super::requests::as_u32;
-use super::{Outcome, Request, Stage, evalsha, named_backend, queueing, units};
+use super::{Outcome, Request, Stage, evalsha, key_uses, named_backend, queueing, units};
 use crate::audit::replies::with_result;
 use crate::client::window::{LocalReply, Tag};
 use crate::message::client_error::text;
@@ -200,7 +200,9 @@ fn execute(session: &mut SessionActor, request: &mut Request<'_>) {
             session.client.refused.note_refused(planned, session.worker.clock.now_ms());
             session.worker.counters.count_rejected(rejection.into(), tag.command);
             if *rejection == Rejection::CrossSlot && session.worker.can_place_keys() {
-                return session.reply(ticket, |reply| reply.error(text::CROSS_SLOT));
+                let lacks_text = key_uses::asks_for_text(&session.worker, planned.command, args);
+                let error = if lacks_text { text::NO_SCRIPT } else { text::CROSS_SLOT };
+                return session.reply(ticket, |reply| reply.error(error));
             }
             let dialect = session.worker.commands.dialect();
             session.reply(ticket, |reply| rejection.encode_in(dialect, args, reply.buffer()));

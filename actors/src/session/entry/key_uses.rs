@@ -7,7 +7,6 @@ use routing::placement::{KeyPair, UseKind};
 
 use super::permissions::hold_briefly;
 use super::{Outcome, Request, Stage};
-use crate::scripts::ScriptDigest;
 use crate::servers::script_observer::observe;
 use crate::session::SessionActor;
 use crate::session::transaction::{Queue, Watched};
@@ -51,30 +50,80 @@ fn hold_script(session: &mut SessionActor, request: &Request<'_>, command: &Comm
         return None;
     }
     let name = name_of(worker, command, args);
-    let reach = || match command.name() {
-        "eval" | "eval_ro" => args.get(1).map(|text| worker.commands.reach_of(text)),
-        _ => ScriptDigest::parse(&name)
-            .and_then(|digest| worker.shared.scripts.get(digest))
-            .map(|text| worker.commands.reach_of(&text)),
+    let analyse = || match command.name() {
+        "eval" | "eval_ro" => worker.commands.analyse_script(args.get(1).unwrap_or_default()),
+        _ => worker.shared.analyse_stored(&name),
     };
     let database = session.client.next_database();
-    let (is_due, is_new) = worker.key_uses().with_script(
-        &name,
-        || reach().unwrap_or_default(),
-        |script| {
-            (
-                !matches!(plan, Plan::Reject(_))
-                    && script.is_due(database, args, worker.clock.now_ms()),
-                script.count(database, args),
-            )
-        },
-    )?;
+    let (is_due, is_new) = worker.key_uses().with_script(&name, analyse, |script| {
+        (
+            !matches!(plan, Plan::Reject(_))
+                && script.is_due(database, args, worker.clock.now_ms()),
+            script.count(database, args),
+        )
+    })?;
     session.stages.observed_script = (is_due || is_new).then_some(request.ticket);
     let key = is_due.then(|| declared_keys(args).1)?;
     let owner = worker.servers.slot_owners.of(worker.current_slot_of(database, key))?;
     let ready = observe(worker, &worker.stats.backends.addr_of(owner)?, name, key)?;
     hold_briefly(session, ready);
     Some(())
+}
+
+/// With `cross_slot = "strict"` and several servers, refuses a call whose script shows keys that no rule keeps together.
+pub(super) struct ScriptCoverage;
+
+impl Stage for ScriptCoverage {
+    /// The keys of scripts have no fixed position.
+    #[inline]
+    fn may_skip(_: &SessionActor) -> bool {
+        true
+    }
+
+    #[inline]
+    fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
+        if let Some(command) = request.planned.command
+            && command.runs_script()
+            && request.commands.is_strict()
+            && is_uncovered(session, request, command)
+        {
+            request.planned.plan = Plan::Reject(Rejection::UncoveredScript);
+        }
+        Outcome::Continue
+    }
+}
+
+#[inline(never)]
+fn is_uncovered(session: &SessionActor, request: &Request<'_>, command: &Command) -> bool {
+    let worker = &session.worker;
+    if matches!(request.planned.plan, Plan::Reject(_))
+        || !worker.shared.placement.has_several_servers()
+    {
+        return false;
+    }
+    let name = name_of(worker, command, &request.args);
+    let database = session.client.next_database();
+    let placement = worker.servers.placement.borrow();
+    let version = worker.servers.rule_changes.get();
+    let is_covered = worker
+        .key_uses()
+        .known_script(&name)
+        .is_none_or(|script| script.is_covered(database, &request.args, &placement, version));
+    !is_covered && !worker.shared.placement.uses.is_vouched_for(&name)
+}
+
+/// Whether an EVALSHA that is refused for its slots gets NOSCRIPT instead, so that its client sends the text.
+///
+/// The call fails anyway. Any other one must reach the server, because its client may be unable to send the text.
+#[cold]
+pub(super) fn asks_for_text(worker: &Worker, command: Option<&Command>, args: &Args<'_>) -> bool {
+    let Some(command) = command.filter(|command| command.name().starts_with("evalsha")) else {
+        return false;
+    };
+    let name = name_of(worker, command, args);
+    worker.key_uses().known_script(&name).is_some_and(|script| {
+        script.lacks_text() && !std::mem::replace(&mut script.is_client_asked, true)
+    })
 }
 
 /// Records the keys of a request that needs all of them on one server, also if they are in one slot: a rule could separate them.
@@ -116,6 +165,7 @@ fn record(session: &mut SessionActor, request: &Request<'_>) {
     };
     let database = session.client.next_database().into();
     match &planned.plan {
+        Plan::Reject(Rejection::UncoveredScript) => {}
         Plan::Reject(rejection) if !rejection.is_about_slots() => return,
         Plan::FanOut(keys) if keys.kind().is_some() || is_merged() => return,
         Plan::Local(LocalCommand::MergedKeys) if !request.is_queued => return,

@@ -5,8 +5,9 @@ use std::mem::replace;
 use std::sync::Arc;
 
 use command::Rejection::{Refused, Undescribed, UnknownCommand, UnknownSubcommand};
-use command::{Args, CommandTable, Plan, Planned, RefusalReason, compared_value};
+use command::{Access, Args, CommandTable, Plan, Planned, RefusalReason, compared_value};
 use config::CrossSlot;
+use routing::placement::KeyPair;
 
 use super::holding::learn_before;
 use super::{Outcome, Request, Stage};
@@ -75,6 +76,21 @@ fn plan_again<'t>(
     {
         return Some((commands.plan_uncompressed(planned, args, slots), None));
     }
+    if let Some(command) = planned.plan.search_command()
+        && may_route_search(session)
+    {
+        if session.client.is_allowed() {
+            session.worker.key_uses().links.note(&KeyPair::of_search(command));
+        }
+        if let Some(slot) = slots.slot_of_indexes() {
+            // An index has state, such as cursors, that only the primary knows.
+            let plan = Plan::Forward { slot, access: Access::Write };
+            return Some((Planned { plan, ..planned }, None));
+        }
+        if session.worker.servers.has_one_server.get() {
+            return Some((commands.plan_on_one_server(planned, args, slots), Some(Reason::Index)));
+        }
+    }
     let merges = session.worker.settings.config.cross_slot == CrossSlot::Merge;
     let is_merged = merges && commands.can_merge(&planned, args);
     let reason = Reason::of(&planned.plan).filter(|_| !is_merged);
@@ -82,6 +98,13 @@ fn plan_again<'t>(
         return Some((if merges { commands.plan_merged(planned, args) } else { planned }, None));
     }
     Some((commands.plan_on_one_server(planned, args, slots), reason))
+}
+
+/// Whether a rule for the database can give a command of a search module its server. A transaction only follows its keys.
+fn may_route_search(session: &SessionActor) -> bool {
+    session.worker.can_place_keys()
+        && session.client.next_database() == 0
+        && !session.client.transaction.is_open()
 }
 
 /// Records a request that would fail with several servers, unless the client may not send it.

@@ -250,6 +250,11 @@ kinds! {
             "A proxy reports a fault of the placement rules, or scripts that use keys on other servers.",
             "Such requests fail, or use the wrong server.",
             "Run `keyway admin placement suggest`.";
+        CrowdedSlot = "crowded_slot",
+            "One slot has most keys or most requests, so further servers hardly help.",
+            "Nothing, until its server is full or overloaded.",
+            "`keyway admin placement suggest` shows which prefixes can be spread, and which \
+             rules are needless. Without a rule, use more hash tags.";
         Import = "import",
             "An import has begun, and is not finished.",
             "Writes are refused, and so are reads until all keys are copied.",

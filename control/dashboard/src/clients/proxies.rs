@@ -17,7 +17,7 @@ use admin_api::http::{HttpClient, HttpError, Method, send};
 use admin_api::lease::LeaseForm;
 use admin_api::liveness::{LIVENESS_PATH, LivenessQuery, LivenessReport};
 use admin_api::moves::MoverReport;
-use admin_api::placement::{DISMISS_PATH, NO_RULES, PLACEMENT_PATH, PlacementReport};
+use admin_api::placement::{DISMISS_PATH, NO_RULES, PLACEMENT_PATH, PlacementReport, VOUCHES_PATH};
 use admin_api::primaries::PrimariesForm;
 use admin_api::readiness::ReadinessReport;
 use admin_api::stats::Stats;
@@ -25,7 +25,7 @@ use admin_api::{Model, SlotForm};
 use config::Secret;
 use coordinator::codis3::{Proxy, Sentinels};
 use net::liveness::{LIVENESS_TIMEOUT, Observer};
-use routing::placement::Dismissal;
+use routing::placement::{Dismissal, Vouches};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -340,6 +340,12 @@ impl Proxies {
             .map_err(|_| late(READINESS_TIMEOUT))
             .and_then(|body| body.and_then(|it| parse(&it)).map_err(|it| it.to_string()));
         count.map_err(|reason| format!("the proxy {}: {reason}", proxy.admin_addr))
+    }
+
+    /// Gives a proxy the scripts for which operators vouch. A failure does not matter, because the leader compares its list regularly.
+    pub(crate) async fn send_vouches(&self, proxy: &Proxy, vouches: &Vouches) {
+        let body = serde_json::to_vec(vouches).unwrap_or_default();
+        let _ = timeout(READINESS_TIMEOUT, self.client(proxy).put(VOUCHES_PATH, body)).await;
     }
 
     /// Asks a proxy which servers do not answer it.

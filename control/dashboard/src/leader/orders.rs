@@ -69,6 +69,12 @@ async fn execute(
                 operations.records.dismiss(control, &records).await?.to_string(),
             ));
         }
+        Order::VouchForScript { digest, is_withdrawn } => {
+            operations.records.vouch(control, &digest, is_withdrawn).await?;
+        }
+        Order::FindCrowdedSlots => {
+            return Ok(OrderResult::Text(operations.crowding.measure(control).await.join("\n")));
+        }
         Order::AddProxy { .. }
         | Order::ReinitProxy { .. }
         | Order::DrainProxy { .. }

@@ -81,6 +81,8 @@ pub struct ProductOverview {
     pub last_backup_ms: Option<u64>,
     /// More about the last backups.
     pub backups: admin_api::backups::BackupStatus,
+    /// The digests of the scripts for which an operator vouches.
+    pub vouched_scripts: Vec<String>,
     /// The last failovers, the oldest one first.
     pub failovers: Vec<FailoverRecord>,
 }

@@ -102,6 +102,7 @@ impl Leader {
                 members,
                 rule_turn: Rc::default(),
                 records: Rc::default(),
+                crowding: Rc::default(),
             },
             observer,
             roles: Rc::new(Roles::new(shared(), Rc::clone(&failover))),
@@ -140,6 +141,7 @@ impl Leader {
         control.spawn(min_replicas::run(shared()));
         control.spawn(placement::run(shared(), Rc::clone(&self.operations.rule_turn)));
         control.spawn(Rc::clone(&self.operations.records).run(shared()));
+        control.spawn(Rc::clone(&self.operations.crowding).run(shared()));
         control.spawn(follow_dashboards(shared()));
         control.spawn(in_sync::watch(shared(), observer(), Rc::clone(&self.failover)));
         control.spawn(in_sync::deliver(shared()));
@@ -186,6 +188,7 @@ impl Leader {
         problems.extend(self.operations.migrations.problems());
         problems.extend(self.operations.imports.problem());
         problems.extend(self.operations.backups.problems());
+        problems.extend(self.operations.crowding.problems());
         problems.extend(
             sentinels::problem(control).map(|text| Problem::new(ProblemKind::Sentinels, text)),
         );
@@ -238,6 +241,7 @@ impl Leader {
             is_import_finished: self.operations.imports.is_finished(),
             last_backup_ms: self.operations.backups.last_backup.get(),
             backups: self.operations.backups.status.borrow().clone(),
+            vouched_scripts: self.operations.records.vouched_scripts(),
             failovers: self.control.losses.records(),
         }
     }

@@ -267,6 +267,7 @@ async fn bring_online(members: &Members, proxy: &Proxy) -> Result<(), String> {
     self::expectations::send_first(control, proxy).await.map_err(failed)?;
     control.fill_proxy(proxy).await.map_err(failed)?;
     crate::operations::placement::check_proxy(control, proxy).await?;
+    crate::operations::placement::records::introduce(control, proxy).await;
     control.enroll(proxy, true).await.map_err(failed)?;
     codis_proxies::check_joining(control, proxy).await?;
     let membership = members.departed.membership(&proxy.token).lock_owned().await;

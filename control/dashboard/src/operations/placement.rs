@@ -3,6 +3,7 @@
 //! Pending rules are stored like others, and no slot changes its group meanwhile. No proxy gets the new rules before they are stored.
 //! The leader completes a change that an error, a failover or the end of another leader has interrupted.
 
+pub(crate) mod crowding;
 pub(crate) mod records;
 
 use std::collections::BTreeSet;
@@ -14,7 +15,7 @@ use admin_api::readiness::ReadinessReport;
 use coordinator::codis3::Proxy;
 use futures_util::future::try_join_all;
 use routing::BackendAddr;
-use routing::placement::{PlacementRule, RuleEdit, RuleSet, suggest};
+use routing::placement::{Evidence, PlacementRule, RuleEdit, RuleSet, suggest};
 use slog::warn;
 use transfer::{AwaitedReplicas, ProxyReports, RuleChange, Side, SlotPrimaries, usage_of};
 
@@ -267,7 +268,7 @@ pub(crate) async fn risk_of_growth(
     }
     let (current, usage) =
         (&product.placement().rules, usage_of(&reports(control).await.unwrap_or_default()));
-    let rules = suggest(current, &usage, &[], &[])
+    let rules = suggest(current, Evidence { usage: &usage, stored: &[], splits: false }, &[])
         .unwrap_or_default()
         .new
         .into_iter()

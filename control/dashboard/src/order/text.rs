@@ -89,7 +89,13 @@ fn of_rules(order: &Order) -> Option<String> {
                 records.command.as_deref().unwrap_or("all commands")
             )
         }
-        Order::SuggestPlacement { .. } | Order::PlanPlacement { .. } => {
+        Order::VouchForScript { digest, is_withdrawn: false } => {
+            format!("vouch for the script {digest:.40}")
+        }
+        Order::VouchForScript { digest, is_withdrawn: true } => {
+            format!("no longer vouch for the script {digest:.40}")
+        }
+        Order::SuggestPlacement { .. } | Order::PlanPlacement { .. } | Order::FindCrowdedSlots => {
             "examine the rules".to_owned()
         }
         _ => return None,

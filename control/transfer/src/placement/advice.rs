@@ -8,10 +8,10 @@ use std::time::Duration;
 use admin_api::placement::{AdvisedRule, PlacementAdvice, SpreadablePrefix, joined_commands};
 use admin_api::readiness::OtherClient;
 use routing::placement::{
-    KeyLinks, KeyPair, KeyUsage, Placement, PlacementRule, RuleReplacement, StoredKey,
-    SuggestedRule, UsageVerdict, UseKind, escaped, suggest, unescaped,
+    Evidence, KeyLinks, KeyPair, KeyUsage, Placement, PlacementRule, RuleError, RuleReplacement,
+    StoredKey, SuggestedRule, UsageVerdict, UseKind, escaped, needless_rules, suggest, unescaped,
 };
-use routing::{BackendAddr, SlotId};
+use routing::{BackendAddr, KeySpace, SlotId};
 use tokio::time::timeout;
 
 use super::traffic::watch;
@@ -97,23 +97,53 @@ pub async fn advise(
         ..PlacementAdvice::default()
     };
     if !usage.scripts.is_empty()
+        || !prefixes.is_empty()
         || rules.iter().any(PlacementRule::is_join)
         || usage.links.iter().any(|link| link.is_apart(&context.placement))
     {
         samples = sample(primaries, context, &mut usage, &mut advice.warnings).await;
     }
-    let gaps = gaps(&proxies, &usage, &advice.other_clients);
-    let splits = all_split(&proxies);
-    let (old, current) = (rules.to_vec(), context.placement.clone());
+    advice.warnings.extend(prefixes.iter().filter_map(|prefix| samples.warning_of(prefix)));
+    let facts = Facts {
+        gaps: gaps(&proxies, &usage, &advice.other_clients),
+        splits: all_split(&proxies),
+        rules: rules.to_vec(),
+        placement: context.placement.clone(),
+        usage,
+        samples,
+    };
     // The search can take a second, and a dashboard has one thread.
-    let search = tokio::task::spawn_blocking(move || {
-        let found =
-            suggest(&old, &usage, &samples.stored, &prefixes).map_err(|it| it.to_string())?;
-        let (placement, new) = (Placement::new(current.key_space(), &found.rules), found.rules);
+    let search = tokio::task::spawn_blocking(move || facts.complete(advice, &prefixes));
+    search.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+}
+
+/// All that the proxies and the servers have shown.
+struct Facts {
+    usage: KeyUsage,
+    samples: Samples,
+    /// What the records lack.
+    gaps: Vec<String>,
+    splits: bool,
+    /// The current rules, and their placement.
+    rules: Vec<PlacementRule>,
+    placement: Placement,
+}
+
+impl Facts {
+    /// Adds the rules and the verdicts to an advice.
+    fn complete(
+        self,
+        mut advice: PlacementAdvice,
+        spread: &[Vec<u8>],
+    ) -> Result<PlacementAdvice, RuleError> {
+        let Self { usage, samples, gaps, splits, rules, placement: current } = self;
+        let evidence = Evidence { usage: &usage, stored: &samples.stored, splits };
+        let found = suggest(&rules, evidence, spread)?;
+        let placement = Placement::new(current.key_space(), &found.rules);
         advice.current = usage.judge(&current, splits, gaps.clone());
         advice.judgement = usage.judge(&placement, splits, gaps);
         advice.needs_split = !splits && usage.links.iter().any(|link| link.is_apart(&placement));
-        advice.unsolved = Vec::from_iter(usage.unsolvable);
+        advice.unsolved = usage.unsolvable.iter().cloned().collect();
         advice.rules = found.new.into_iter().map(|one| samples.effect(one, &placement)).collect();
         let offer = |(prefix, weight): (Vec<u8>, u64)| SpreadablePrefix {
             prefix: escaped(&prefix),
@@ -121,10 +151,21 @@ pub async fn advise(
             share: share(weight, &samples.stored).unwrap_or(0.0),
         };
         advice.spreadable = found.spreadable.into_iter().map(offer).collect();
-        advice.replace = (old != new).then_some(RuleReplacement { old, new });
+        advice.spreadable_after_split =
+            found.spreadable_after_split.iter().map(|prefix| escaped(prefix)).collect();
+        if found.rules != rules {
+            advice.replace = Some(RuleReplacement { old: rules, new: found.rules });
+        } else if advice.current.verdict == UsageVerdict::Ready {
+            // With a known gap in the records, any rule may be needed.
+            advice.needless = needless_rules(&rules, evidence);
+        }
+        // Spreading a prefix changes the text of a rule, so the command that removes it would fail afterwards.
+        if !advice.needless.is_empty() {
+            advice.spreadable.clear();
+            advice.spreadable_after_split.clear();
+        }
         Ok(advice)
-    });
-    search.await.map_err(|error| error.to_string())?
+    }
 }
 
 /// Whether the records of some proxies and the `earlier` ones of the product together have the verdict `ready`.
@@ -201,12 +242,12 @@ async fn sample(
 }
 
 /// About `count` keys of a server, with their weights.
-async fn stored_keys(
+pub(super) async fn stored_keys(
     server: &BackendAddr,
     context: &TransferContext,
     count: usize,
 ) -> Result<Vec<StoredKey>, ServerError> {
-    let mut conn = context.connect(server, None).await?;
+    let mut conn = context.connect_unfenced(server).await?;
     let databases = conn.keyspace().await?;
     let mut all = Vec::new();
     let count = count.div_ceil(databases.len().max(1));
@@ -234,6 +275,22 @@ fn share(weight: u64, keys: &[StoredKey]) -> Option<f64> {
 }
 
 impl Samples {
+    /// A warning for a prefix that is probably mistyped. It may also be the beginning of a hash tag.
+    fn warning_of(&self, prefix: &[u8]) -> Option<String> {
+        let has_prefix = |key: &StoredKey| {
+            let tag = KeySpace::Codis.hash_tag(&key.name).unwrap_or_default();
+            key.name.starts_with(prefix) || tag.starts_with(prefix)
+        };
+        if self.stored.iter().any(has_prefix) {
+            return None;
+        }
+        Some(format!(
+            "the prefix `{}` matches no key in a sample of {}",
+            escaped(prefix),
+            self.stored.len()
+        ))
+    }
+
     /// A rule of a placement with its effect.
     fn effect(
         &self,

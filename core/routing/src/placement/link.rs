@@ -43,7 +43,26 @@ pub struct KeyPair<'k> {
     pub is_pattern: bool,
 }
 
-impl KeyPair<'_> {
+/// Whether a command of this name uses a search index, unless it names a key.
+#[must_use]
+pub fn is_search_command(name: &[u8]) -> bool {
+    let name = name.strip_prefix(b"_").unwrap_or(name);
+    name.get(..3).is_some_and(|start| start.eq_ignore_ascii_case(b"ft."))
+}
+
+impl<'k> KeyPair<'k> {
+    /// Stands for a command of a search module. An index may have any key of database 0, so no prefix can stay spread.
+    #[must_use]
+    pub fn of_search(command: &'k str) -> Self {
+        Self {
+            kind: UseKind::Atomic,
+            command,
+            databases: [0, 0],
+            keys: [b"", b""],
+            is_pattern: true,
+        }
+    }
+
     /// Whether its keys hash the same bytes without rules.
     #[must_use]
     #[inline]
@@ -129,6 +148,11 @@ impl KeyLink {
             shapes,
             bond: Bond { is_same: false, until: Separators(0), has_hash_tag },
         }
+    }
+
+    /// Whether it stands for a command of a search module: see [`KeyPair::of_search`].
+    pub(super) fn is_search(&self) -> bool {
+        self.kind == UseKind::Atomic && is_search_command(self.command.as_bytes())
     }
 
     /// The database of the first key.

@@ -1,34 +1,50 @@
 //! The keys that scripts need together, whether they were seen to use them or not (INVARIANT J-2).
 //!
-//! | the script                                          | needs                              |
-//! |-----------------------------------------------------|------------------------------------|
-//! | follows the conventions of Redis Cluster (J-3)      | nothing                            |
-//! | has the keys of a framework that has such scripts   | its preset                         |
-//! | only appends to its first key, or to literal texts  | these namespaces                   |
-//! | any other                                           | its database, or all databases     |
+//! | the script                                                       | needs                          |
+//! |------------------------------------------------------------------|--------------------------------|
+//! | has an operator who vouches for it                               | nothing                        |
+//! | has a text that no proxy has seen                                | perhaps its database           |
+//! | follows the conventions of Redis Cluster, by its text, too (J-3) | nothing                        |
+//! | has the keys of a framework, and does no more than its scripts   | its preset                     |
+//! | only appends to its first key, or to literal texts               | these namespaces               |
+//! | any other                                                        | its database, or all databases |
 //!
-//! All but the first also need the keys that their texts name.
+//! The last three also need the keys that their texts name.
 //!
 //! A need is a pair with a word that no rule names. So a prefix that the operator has spread leaves it satisfied.
 //!
 //! Pure. Bounds: those of `script.rs`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::link::NEW_WORDS;
-use super::script::{ALL_DATABASES, ScriptPlace};
+use super::presets::PresetScripts;
+use super::script::{ALL_DATABASES, ScriptPlace, is_digest};
 use super::shape::{KEY_BYTES_MAX, halves, has_digit, namespace_of};
 use super::{
     KeyLink, KeyPair, KeyText, KeyUsage, PRESETS, Placement, Preset, ScriptReach, ScriptUse,
     UseKind, hashed_without_rules,
 };
 
-/// See the module.
+/// What all recorded scripts need. The `command` of each link is the name of its script.
 #[derive(Default)]
 pub(super) struct ScriptNeeds {
-    /// The `command` of each is its script.
     pub(super) links: Vec<KeyLink>,
+    /// What the scripts without a known text may need. No rule is suggested for these, but the verdict is `unknown` without one.
+    pub(super) doubtful: Vec<KeyLink>,
+    /// Why each script needs its links, as the rest of a sentence that begins with its name.
+    pub(super) reasons: BTreeMap<String, String>,
     pub(super) assumed: BTreeSet<String>,
+}
+
+/// What the calls at one place of a script need.
+enum Need {
+    /// They are taken to be written for Redis Cluster.
+    Nothing,
+    Preset(&'static Preset),
+    /// These keys stand for all of them.
+    Namespaces(Vec<Vec<u8>>),
+    Database,
 }
 
 impl KeyUsage {
@@ -46,53 +62,45 @@ impl KeyUsage {
             .collect()
     }
 
+    /// The scripts for which no operator vouches.
+    pub(super) fn doubted_scripts(&self) -> impl Iterator<Item = (&String, &ScriptUse)> {
+        self.scripts.iter().filter(|(name, _)| !self.vouches.has(name))
+    }
+
     /// The rules only add pairs for the keys that they take out of a namespace.
     pub(super) fn script_needs(&self, placement: &Placement) -> ScriptNeeds {
-        let (mut needs, frameworks) = (ScriptNeeds::default(), self.frameworks());
-        let straying = BTreeSet::from_iter(
-            self.links
-                .iter()
-                .filter(|it| it.kind == UseKind::Undeclared && !it.bond.has_hash_tag)
-                .map(|it| &it.command),
-        );
-        let (mut for_cluster, mut appending, mut is_open) = (Vec::new(), Vec::new(), false);
-        for (name, script) in &self.scripts {
-            // Versions before 0.4 only record one key.
-            let earlier = script.places.is_empty().then(|| ScriptPlace {
-                database: 0,
-                key: script.key.clone().into_bytes(),
-                is_for_cluster: false,
-            });
-            let strays =
-                script.has_strayed || straying.contains(name) || script.reach.leaves_slot();
-            for place in script.places.iter().chain(&earlier) {
-                if place.is_for_cluster && !strays {
-                    for_cluster.push(name);
-                    continue;
-                }
-                let has_tag = place.is_for_cluster
-                    || hashed_without_rules(&place.key).len() < place.key.len();
-                let preset = frameworks.iter().find(|it| {
-                    it.has_scripts && !has_tag && it.rules().any(|rule| rule.matches(0, &place.key))
-                });
-                needs.assumed.extend(preset.map(|it| {
-                    format!(
-                        "the scripts of {} only use the keys of its preset, and its ids have no \
-                         braces",
-                        it.title
-                    )
-                }));
-                is_open |= preset.is_none();
-                let others = match preset {
-                    Some(preset) => keys_of_preset(preset, &place.key),
-                    None => keys_of_namespaces(script, &place.key, placement)
-                        .filter(|_| !has_tag)
-                        .inspect(|_| {
-                            appending.extend(script.reach.appends_values().then_some(name));
-                        })
-                        .unwrap_or_else(|| keys_of_database(&place.key)),
+        let mut needs = ScriptNeeds::default();
+        let frameworks = self.frameworks();
+        let straying = self.straying_scripts();
+        let mut for_cluster = Vec::new();
+        let mut appending = Vec::new();
+        let mut is_any_open = false;
+        for (name, script) in self.doubted_scripts() {
+            let lacks_text = script.reach == ScriptReach::Unknown && is_digest(name);
+            for place in script.all_places() {
+                // Without the text, nothing shows whether the hash tags can be trusted.
+                let has_untrusted_tag =
+                    place.is_for_cluster && (lacks_text || straying.contains(name));
+                let need = if has_untrusted_tag {
+                    Need::Database
+                } else {
+                    script.need_at(&place, &frameworks, placement)
                 };
-                needs.add(name, script, place, others);
+                match &need {
+                    Need::Nothing => {
+                        for_cluster.push(name);
+                        continue;
+                    }
+                    Need::Preset(preset) => needs.assume_preset(preset),
+                    Need::Namespaces(_) if script.reach.appends_values() => appending.push(name),
+                    Need::Namespaces(_) | Need::Database => {}
+                }
+                is_any_open |= !matches!(need, Need::Preset(_));
+                if matches!(need, Need::Database) || !needs.reasons.contains_key(name) {
+                    needs.reasons.insert(name.clone(), script.reason(name, &place, &need));
+                }
+                let links = if lacks_text { &mut needs.doubtful } else { &mut needs.links };
+                links.extend(script.links_of(name, &place, need));
             }
         }
         needs.assume(
@@ -101,40 +109,116 @@ impl KeyUsage {
              declared ones",
         );
         needs.assume(appending, "append no value with braces to the name of a key");
-        let spread = BTreeSet::from_iter(
-            placement
-                .rules()
-                .flat_map(|rule| rule.spread())
-                .map(|it| format!("`{}`", super::escaped(it))),
-        );
-        needs.assumed.extend((is_open && !spread.is_empty()).then(|| {
-            format!(
-                "no script uses the keys that are left spread: {}",
-                Vec::from_iter(spread).join(", ")
-            )
-        }));
+        for name in self.scripts.keys().filter(|name| self.vouches.has(name)) {
+            needs.assumed.insert(format!("an operator vouches for the script {name}"));
+        }
+        if is_any_open {
+            needs.assume_spread(placement);
+        }
         needs
+    }
+
+    /// The scripts that were seen to use a key with another hash tag.
+    fn straying_scripts(&self) -> BTreeSet<&String> {
+        let undeclared = self.links.iter().filter(|link| link.kind == UseKind::Undeclared);
+        undeclared.filter(|link| !link.bond.has_hash_tag).map(|link| &link.command).collect()
+    }
+
+    /// A script whose text shows undeclared keys that the rules do not keep with its declared ones, and the first key of such a call.
+    #[must_use]
+    pub fn uncovered_script(&self, placement: &Placement) -> Option<(&str, &[u8])> {
+        self.doubted_scripts().find_map(|(name, script)| {
+            let place = script.places.iter().find(|place| {
+                !script.is_covered_at(place, placement) && !script.stays_with_key(place, placement)
+            })?;
+            Some((name.as_str(), place.key.as_slice()))
+        })
     }
 }
 
-impl ScriptNeeds {
-    /// Pairs the key of a place with others, and with those that the text of its script names.
-    fn add(
-        &mut self,
-        name: &str,
-        script: &ScriptUse,
+impl ScriptUse {
+    /// Versions before 0.4 record no places, but one key.
+    fn all_places(&self) -> Vec<ScriptPlace> {
+        if !self.places.is_empty() {
+            return self.places.clone();
+        }
+        vec![ScriptPlace { database: 0, key: self.key.clone().into_bytes(), is_for_cluster: false }]
+    }
+
+    /// Whether the rules give all calls at a place what the text shows that they need.
+    #[must_use]
+    pub fn is_covered_at(&self, place: &ScriptPlace, placement: &Placement) -> bool {
+        let is_met = |presets: &[&'static Preset]| {
+            let need = self.need_at(place, presets, placement);
+            !self.links_of("", place, need).iter().any(|link| link.is_apart(placement))
+        };
+        // One script does not show whether the advice would recognize its framework.
+        !self.findings.builds_keys || is_met(&PRESETS.each_ref()) || is_met(&[])
+    }
+
+    /// Whether it only appends to the first key of this place, and all keys that begin like that have one slot.
+    #[must_use]
+    pub fn stays_with_key(&self, place: &ScriptPlace, placement: &Placement) -> bool {
+        let only_appends = matches!(self.reach, ScriptReach::Prefixes(_))
+            && self.reach.texts().iter().all(|text| *text == KeyText::AfterFirstKey);
+        only_appends && placement.of(place.database).slot_of_beginning(&place.key).is_some()
+    }
+
+    fn need_at(
+        &self,
         place: &ScriptPlace,
-        mut others: Vec<Vec<u8>>,
-    ) {
-        others.extend(script.reach.texts().iter().filter_map(|text| match text {
+        frameworks: &[&'static Preset],
+        placement: &Placement,
+    ) -> Need {
+        if place.is_for_cluster && !self.has_strayed && !self.leaves_slot_of(&place.key) {
+            return Need::Nothing;
+        }
+        // The next call may have any other hash tag, which no namespace covers.
+        if place.is_for_cluster || has_hash_tag(&place.key) {
+            return Need::Database;
+        }
+        if let Some(preset) = frameworks.iter().find(|preset| self.may_belong_to(preset, place)) {
+            return Need::Preset(preset);
+        }
+        keys_of_namespaces(self, &place.key, placement).map_or(Need::Database, Need::Namespaces)
+    }
+
+    /// Whether both the key of a place and the text fit a framework.
+    fn may_belong_to(&self, preset: &Preset, place: &ScriptPlace) -> bool {
+        let is_own = |key: &[u8]| preset.rules().any(|rule| rule.matches(0, key));
+        // A prefix such as `bull:` lacks the name of the queue and what follows it.
+        let is_named_own = |key: &Vec<u8>| is_own(key) || is_own(&[key, &b":"[..]].concat());
+        let does_no_more = match preset.scripts {
+            PresetScripts::Harmless => false,
+            PresetScripts::BuildKeys => !self.findings.takes_keys_from_arguments,
+            PresetScripts::TakeKeysFromArguments => true,
+        };
+        does_no_more
+            && matches!(self.reach, ScriptReach::Prefixes(_) | ScriptReach::Database(_))
+            && is_own(&place.key)
+            && self.named_keys().iter().all(is_named_own)
+    }
+
+    /// A key for each name and each prefix in the text.
+    fn named_keys(&self) -> Vec<Vec<u8>> {
+        let key_of = |text: &KeyText| match text {
             KeyText::Whole(key) => Some(key.clone()),
             KeyText::Beginning(beginning) => Some(any_key(beginning)),
             KeyText::AfterFirstKey => None,
-        }));
-        let everywhere =
-            matches!(script.reach, ScriptReach::Server(_)).then_some((ALL_DATABASES, NEW_WORDS[0]));
-        for (database, key) in others.iter().map(|key| (place.database, &key[..])).chain(everywhere)
-        {
+        };
+        self.reach.texts().iter().filter_map(key_of).collect()
+    }
+
+    /// Pairs the key of a place with those of its need, and with those that the text names.
+    fn links_of(&self, name: &str, place: &ScriptPlace, need: Need) -> Vec<KeyLink> {
+        let mut others = match need {
+            Need::Nothing => return Vec::new(),
+            Need::Preset(preset) => keys_of_preset(preset, &place.key),
+            Need::Namespaces(keys) => keys,
+            Need::Database => keys_of_database(&place.key),
+        };
+        others.extend(self.named_keys());
+        let link_to = |database: u32, key: &[u8]| {
             let pair = KeyPair {
                 kind: UseKind::Undeclared,
                 command: name,
@@ -142,18 +226,75 @@ impl ScriptNeeds {
                 keys: [&place.key, key],
                 is_pattern: false,
             };
-            self.links.push(KeyLink { calls: script.calls, ..KeyLink::new(&pair) });
+            KeyLink { calls: self.calls, ..KeyLink::new(&pair) }
+        };
+        let mut links: Vec<_> = others.iter().map(|key| link_to(place.database, key)).collect();
+        if matches!(self.reach, ScriptReach::Server(_)) {
+            links.push(link_to(ALL_DATABASES, NEW_WORDS[0]));
+        }
+        links
+    }
+
+    /// Why it has a need, as the rest of a sentence that begins with its name.
+    fn reason(&self, name: &str, place: &ScriptPlace, need: &Need) -> String {
+        let action = match &self.reach {
+            ScriptReach::Unknown if is_digest(name) => "has a text that no proxy has seen",
+            ScriptReach::Unknown => "is a function, whose text the proxy does not examine",
+            _ if self.findings.summary.is_empty() => "uses keys that it does not declare",
+            _ => &self.findings.summary,
+        };
+        let has_tag = place.is_for_cluster || has_hash_tag(&place.key);
+        let consequence = match need {
+            Need::Preset(preset) => {
+                return format!("{action}, as the scripts of {} do", preset.title);
+            }
+            Need::Nothing | Need::Namespaces(_) => "needs the namespaces of its keys in one slot",
+            Need::Database if matches!(self.reach, ScriptReach::Server(_)) => {
+                "may use any key of any database"
+            }
+            Need::Database if has_tag && self.reach != ScriptReach::Unknown => {
+                "leaves the slot of its hash tag, and needs its whole database"
+            }
+            Need::Database if matches!(self.reach, ScriptReach::Prefixes(_)) => {
+                "needs its whole database, because its keys share no namespace"
+            }
+            Need::Database if self.has_tagged_values => {
+                "needs its whole database, because it has got a value with a hash tag"
+            }
+            Need::Database => "may use any key of its database",
+        };
+        format!("{action}, so it {consequence}")
+    }
+}
+
+impl ScriptNeeds {
+    fn assume(&mut self, mut scripts: Vec<&String>, text: &str) {
+        scripts.dedup();
+        if let Some(name) = scripts.first() {
+            self.assumed.insert(format!("{} scripts, such as {name}, {text}", scripts.len()));
         }
     }
 
-    fn assume(&mut self, mut scripts: Vec<&String>, text: &str) {
-        scripts.dedup();
-        self.assumed.extend(
-            scripts
-                .first()
-                .map(|name| format!("{} scripts, such as {name}, {text}", scripts.len())),
-        );
+    fn assume_preset(&mut self, preset: &Preset) {
+        self.assumed.insert(format!(
+            "the scripts of {} only use the keys of its preset, and its ids have no braces",
+            preset.title
+        ));
     }
+
+    fn assume_spread(&mut self, placement: &Placement) {
+        let prefixes = placement.rules().flat_map(|rule| rule.spread());
+        let shown: BTreeSet<_> =
+            prefixes.map(|prefix| format!("`{}`", super::escaped(prefix))).collect();
+        if !shown.is_empty() {
+            let list = Vec::from_iter(shown).join(", ");
+            self.assumed.insert(format!("no script uses the keys that are left spread: {list}"));
+        }
+    }
+}
+
+fn has_hash_tag(key: &[u8]) -> bool {
+    hashed_without_rules(key).len() < key.len()
 }
 
 /// A key that begins like this. The word stays within the bytes that a link keeps.

@@ -14,8 +14,18 @@ pub struct Preset {
     rules: &'static str,
     /// Patterns of keys that only this framework uses.
     signs: &'static str,
-    /// It has scripts that use undeclared keys. Otherwise such a script is not its own.
-    pub(super) has_scripts: bool,
+    pub(super) scripts: PresetScripts,
+}
+
+/// What the scripts of a framework do. A script that does more is not its own, whatever its keys look like (INVARIANT J-3).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PresetScripts {
+    /// It has none, or they only use their declared keys.
+    Harmless,
+    /// They build keys from their declared keys, from its prefixes and from stored data.
+    BuildKeys,
+    /// They also get the beginnings of keys as arguments.
+    TakeKeysFromArguments,
 }
 
 /// All presets. Of two with the same rules, the one with more specific keys comes first.
@@ -25,14 +35,14 @@ pub static PRESETS: [Preset; 7] = [
         title: "BullMQ",
         rules: "bull:{*}:*",
         signs: "bull:*:meta bull:*:events",
-        has_scripts: true,
+        scripts: PresetScripts::TakeKeysFromArguments,
     },
     Preset {
         name: "bull",
         title: "Bull",
         rules: "bull:{*}:*",
         signs: "bull:*:wait bull:*:active",
-        has_scripts: true,
+        scripts: PresetScripts::TakeKeysFromArguments,
     },
     Preset {
         name: "celery",
@@ -40,7 +50,7 @@ pub static PRESETS: [Preset; 7] = [
         // Queues have one list per priority, whose names end with these two bytes and a digit.
         rules: r"celery*=celery unacked*=celery _kombu.*=celery *.pidbox*=celery *\x06\x16*=celery",
         signs: r"*\x06\x16* _kombu.* unacked_index",
-        has_scripts: true,
+        scripts: PresetScripts::Harmless,
     },
     Preset {
         name: "sidekiq",
@@ -48,21 +58,21 @@ pub static PRESETS: [Preset; 7] = [
         rules: "queue:*=sidekiq queues=sidekiq schedule=sidekiq retry=sidekiq dead=sidekiq stat:*=sidekiq \
                 processes=sidekiq",
         signs: "stat:processed queue:default",
-        has_scripts: false,
+        scripts: PresetScripts::Harmless,
     },
     Preset {
         name: "rq",
         title: "RQ",
         rules: "rq:*",
         signs: "rq:job:* rq:queue:* rq:worker:*",
-        has_scripts: true,
+        scripts: PresetScripts::BuildKeys,
     },
     Preset {
         name: "arq",
         title: "arq",
         rules: "arq:*",
         signs: "arq:job:* arq:queue",
-        has_scripts: false,
+        scripts: PresetScripts::Harmless,
     },
     Preset {
         name: "dramatiq",
@@ -70,7 +80,7 @@ pub static PRESETS: [Preset; 7] = [
         // Its script declares only the key `dramatiq`.
         rules: "dramatiq dramatiq:*=dramatiq",
         signs: "dramatiq dramatiq:*",
-        has_scripts: true,
+        scripts: PresetScripts::BuildKeys,
     },
 ];
 

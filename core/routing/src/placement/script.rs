@@ -2,14 +2,20 @@
 //!
 //! Pure. Bounds: [`NAMESPACES_MAX`] places for each database and each kind of call, and [`PLACES_MAX`] in all.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::matcher::hashed_without_rules;
 use super::shape::{KEY_BYTES_MAX, halves, namespace_of};
+use crate::KeySpace;
 
 /// With more, the first words of its keys are probably ids.
 const NAMESPACES_MAX: usize = 4;
 const PLACES_MAX: usize = 64;
+
+/// The most texts of a record that joins the results of several versions.
+const TEXTS_MAX: usize = 16;
 
 /// A longer argument is no part of a key.
 const VALUE_BYTES_MAX: usize = 1024;
@@ -56,14 +62,43 @@ impl ScriptReach {
 
     /// Whether it stays within some namespaces only as long as no value has a hash tag.
     pub(super) fn appends_values(&self) -> bool {
-        matches!(self, Self::Prefixes(texts) if texts.iter().any(|it| !matches!(it, KeyText::Whole(_))))
+        let appends = |text: &KeyText| !matches!(text, KeyText::Whole(_));
+        matches!(self, Self::Prefixes(texts) if texts.iter().any(appends))
     }
 
-    /// Whether it leaves the slot of any hash tag.
-    pub(super) fn leaves_slot(&self) -> bool {
-        matches!(self, Self::Server(_))
-            || self.texts().iter().any(|it| matches!(it, KeyText::Whole(_)))
+    /// The wider of two reaches, with the texts of both. Another version may have found other ones in the same script.
+    fn with(self, other: Self) -> Self {
+        let mut texts = BTreeSet::from_iter(self.texts().iter().chain(other.texts()).cloned());
+        let mut wider = self.max(other);
+        if let Self::Prefixes(own) | Self::Database(own) | Self::Server(own) = &mut wider {
+            texts.retain(|text| !own.contains(text));
+            own.extend(texts.into_iter().take(TEXTS_MAX.saturating_sub(own.len())));
+        }
+        wider
     }
+}
+
+/// What the text of a script shows beyond its reach. Records from before version 0.5 have the default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TextFindings {
+    /// What the script does, as the rest of a sentence that begins with its name.
+    pub summary: String,
+    /// The texts of its reach that always precede a declared key, and so keep the hash tag of that key.
+    pub before_keys: Vec<Vec<u8>>,
+    /// The text shows an undeclared key. Otherwise it only fails to prove that there is none.
+    pub builds_keys: bool,
+    /// An argument supplies the beginning of a key.
+    pub takes_keys_from_arguments: bool,
+}
+
+/// All that the text of a script shows. The default stands for a text that the proxy has not seen.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ScriptAnalysis {
+    /// The keys that it can use.
+    pub reach: ScriptReach,
+    /// The details.
+    pub findings: TextFindings,
 }
 
 /// A script that clients have sent.
@@ -76,8 +111,12 @@ pub struct ScriptUse {
     pub has_strayed: bool,
     /// The first key of a call, by which people recognize the script.
     pub key: String,
-    /// See [`ScriptReach`].
+    /// The keys that it can use.
     pub reach: ScriptReach,
+    /// Its reach is the database only because a call has had a value with a hash tag.
+    pub has_tagged_values: bool,
+    /// What else its text shows.
+    pub findings: TextFindings,
     /// How often it was sent.
     pub calls: u64,
     pub(super) places: Vec<ScriptPlace>,
@@ -85,7 +124,7 @@ pub struct ScriptUse {
 
 /// Stands for the calls whose first keys have the same namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) struct ScriptPlace {
+pub struct ScriptPlace {
     pub(super) database: u32,
     /// Empty: they have any key, or none.
     pub(super) key: Vec<u8>,
@@ -116,7 +155,19 @@ impl<'k> DeclaredKeys<'k> {
 }
 
 impl ScriptPlace {
-    fn covers(&self, call: DeclaredKeys<'_>) -> bool {
+    /// The place of one call.
+    #[must_use]
+    pub fn of(call: DeclaredKeys<'_>) -> Self {
+        Self {
+            database: call.database,
+            key: halves(call.first, KEY_BYTES_MAX).0.to_vec(),
+            is_for_cluster: call.is_for_cluster,
+        }
+    }
+
+    /// Whether it also stands for this call.
+    #[must_use]
+    pub fn covers(&self, call: DeclaredKeys<'_>) -> bool {
         let is_alike = || {
             let has_tag = |key| hashed_without_rules(key).len() < key.len();
             namespace_of(&self.key).map_or(self.key == call.first, |it| call.first.starts_with(it))
@@ -130,23 +181,45 @@ impl ScriptPlace {
 }
 
 impl ScriptUse {
-    /// Before the first call.
+    /// Takes over what the text shows.
+    pub fn learn(&mut self, analysis: ScriptAnalysis) {
+        self.reach = analysis.reach;
+        self.findings = analysis.findings;
+    }
+
+    /// Whether the text names a key that lacks the hash tag of this declared key (INVARIANT J-3).
+    pub(super) fn leaves_slot_of(&self, key: &[u8]) -> bool {
+        let leaves = |text: &KeyText| match text {
+            KeyText::AfterFirstKey => false,
+            KeyText::Whole(name) => hashed_without_rules(name) != hashed_without_rules(key),
+            KeyText::Beginning(text) if self.findings.before_keys.contains(text) => false,
+            KeyText::Beginning(text) => {
+                KeySpace::Codis.hash_tag(text) != Some(hashed_without_rules(key))
+            }
+        };
+        matches!(self.reach, ScriptReach::Server(_)) || self.reach.texts().iter().any(leaves)
+    }
+
+    /// The keys of a call, which only counts as one for a cluster if the text agrees with their hash tag.
     #[must_use]
-    pub fn with_reach(reach: ScriptReach) -> Self {
-        Self { reach, ..Self::default() }
+    pub fn call_with<'k>(&self, keys: DeclaredKeys<'k>) -> DeclaredKeys<'k> {
+        let is_for_cluster = keys.is_for_cluster && !self.leaves_slot_of(keys.first);
+        DeclaredKeys { is_for_cluster, ..keys }
     }
 
     /// Whether a call would change the record.
     #[must_use]
-    pub fn lacks(&self, call: DeclaredKeys<'_>) -> bool {
+    pub fn lacks(&self, keys: DeclaredKeys<'_>) -> bool {
+        let call = self.call_with(keys);
         !self.places.iter().any(|place| place.covers(call))
     }
 
     /// Records the keys of a call.
-    pub fn note(&mut self, call: DeclaredKeys<'_>) {
-        if !self.lacks(call) {
+    pub fn note(&mut self, keys: DeclaredKeys<'_>) {
+        if !self.lacks(keys) {
             return;
         }
+        let call = self.call_with(keys);
         let DeclaredKeys { mut database, first, mut is_for_cluster } = call;
         let others =
             self.places.iter().filter(|it| it.database == database && !it.is_for_cluster).count();
@@ -167,6 +240,7 @@ impl ScriptUse {
             |it: &[u8]| it.len() <= VALUE_BYTES_MAX && hashed_without_rules(it).len() < it.len();
         if self.reach.appends_values() && values.any(has_tag) {
             self.reach = ScriptReach::Database(self.reach.texts().to_vec());
+            self.has_tagged_values = true;
         }
     }
 
@@ -175,9 +249,18 @@ impl ScriptUse {
         self.is_observed |= other.is_observed;
         self.has_strayed |= other.has_strayed;
         self.calls = self.calls.saturating_add(other.calls);
-        self.reach = other.reach.max(std::mem::take(&mut self.reach));
+        self.reach = other.reach.with(std::mem::take(&mut self.reach));
+        self.has_tagged_values |= other.has_tagged_values;
+        if self.findings.summary.is_empty() {
+            self.findings = other.findings;
+        }
         for ScriptPlace { database, key, is_for_cluster } in other.places {
             self.note(DeclaredKeys { database, first: &key, is_for_cluster });
         }
     }
+}
+
+/// Whether the name of a record is the digest of a script, and not the name of a function.
+pub(super) fn is_digest(name: &str) -> bool {
+    name.len() == 40 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }

@@ -9,12 +9,14 @@
 //! | one slot for each id               | `@join:total:{*}=cart:`                    | `by_id.rs`     |
 //! | namespaces, at last a database     | `@join:app:*`, `@join:*@0`                 | `widening.rs`  |
 //! | what the operator leaves spread    | `@join:*@0!cache:`                         | `spreading.rs` |
+//! | joins that no record needs         |                                            | `needless.rs`  |
 //!
 //! A transaction that can be split needs no rule: such keys are mostly those of a cache.
 //!
 //! Pure. Bounds: [`TRIES_MAX`] candidates for ids and for prefixes, and [`NEEDS_MAX`] reasons for a rule.
 
 mod by_id;
+mod needless;
 mod spreading;
 #[cfg(test)]
 mod tests;
@@ -25,6 +27,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::needless::{NeedlessRule, needless_rules};
 use super::link::{KeyLink, NEW_WORDS, UseKind};
 use super::rule_set::check_size;
 use super::{KeyUsage, Placement, PlacementRule, RuleError};
@@ -53,6 +56,19 @@ pub struct Suggestion {
     pub new: Vec<SuggestedRule>,
     /// The prefixes that these rules gather although no record needs that, with their weights. The largest comes first.
     pub spreadable: Vec<(Vec<u8>, u64)>,
+    /// Further ones that only transactions keep together, because the proxies do not split these.
+    pub spreadable_after_split: Vec<Vec<u8>>,
+}
+
+/// What a suggestion is based on, besides the current rules.
+#[derive(Clone, Copy, Debug)]
+pub struct Evidence<'e> {
+    /// The records of the proxies.
+    pub usage: &'e KeyUsage,
+    /// A sample of the existing keys.
+    pub stored: &'e [StoredKey],
+    /// All proxies split transactions.
+    pub splits: bool,
 }
 
 /// A new rule.
@@ -79,50 +95,38 @@ pub struct RuleNeed {
 }
 
 /// A search in progress.
+#[derive(Clone)]
 struct Search<'s> {
     usage: &'s KeyUsage,
     stored: &'s [StoredKey],
+    splits: bool,
     /// Those that the rules must keep together.
     links: Vec<KeyLink>,
+    /// Why scripts need their links.
+    reasons: BTreeMap<String, String>,
     rules: Vec<PlacementRule>,
     /// The number of the current ones, which come first.
     kept: usize,
 }
 
-/// The rules that some records need. `stored` is a sample of the existing keys. `spread` has the prefixes that the operator
-/// takes out of all joins, also of the current ones.
+/// The rules that some records need. `spread` has the prefixes that the operator takes out of all joins, also of the current ones.
 ///
 /// # Errors
 /// A record needs one of these prefixes.
 pub fn suggest(
     current: &[PlacementRule],
-    usage: &KeyUsage,
-    stored: &[StoredKey],
+    evidence: Evidence<'_>,
     spread: &[Vec<u8>],
 ) -> Result<Suggestion, RuleError> {
-    let before = placed(current);
-    let links = usage
-        .links
-        .iter()
-        .filter(|link| link.kind != UseKind::Splittable || !link.is_apart(&before));
-    let mut search = Search {
-        usage,
-        stored,
-        links: links.cloned().collect(),
-        rules: current.to_vec(),
-        kept: current.len(),
-    };
-    search.links.extend(usage.script_needs(&before).links);
-    search.links.sort_by_key(|link| (Reverse(link.calls), link.example.clone()));
-    search.add_presets();
-    search.doubt_first_words();
-    search.widen(|link| {
-        link.kind == UseKind::Undeclared && !NEW_WORDS.contains(&&link.example[1][..])
-    });
-    search.spread_by_id();
-    search.widen(|_| true);
-    search.remove_needless();
-    spread.iter().try_for_each(|prefix| search.spread(prefix))?;
+    let mut search = Search::new(current, evidence);
+    search.add_joins();
+    // An offer is accepted by a later search, which begins with the rules of this one. So it is checked against the same links.
+    let mut spreading = search.clone();
+    spreading.add_needs();
+    for prefix in spread {
+        spreading.spread(prefix)?;
+    }
+    search.rules.clone_from(&spreading.rules);
     let new =
         search.rules.iter().enumerate().filter(|(place, rule)| current.get(*place) != Some(rule));
     let new = new
@@ -132,7 +136,9 @@ pub fn suggest(
             needs: search.needs_of(place),
         })
         .collect();
-    Ok(Suggestion { new, spreadable: search.spreadable(), rules: search.rules })
+    let spreadable = spreading.spreadable();
+    let spreadable_after_split = spreading.spreadable_after_split(&spreadable);
+    Ok(Suggestion { new, spreadable, spreadable_after_split, rules: search.rules })
 }
 
 fn placed(rules: &[PlacementRule]) -> Placement {
@@ -143,7 +149,50 @@ fn without(rules: &[PlacementRule], place: usize) -> Vec<PlacementRule> {
     rules.iter().enumerate().filter(|(at, _)| *at != place).map(|(_, rule)| rule.clone()).collect()
 }
 
-impl Search<'_> {
+impl<'s> Search<'s> {
+    fn new(current: &[PlacementRule], evidence: Evidence<'s>) -> Self {
+        let Evidence { usage, stored, splits } = evidence;
+        let mut search = Self {
+            usage,
+            stored,
+            splits,
+            links: Vec::new(),
+            reasons: BTreeMap::new(),
+            rules: current.to_vec(),
+            kept: current.len(),
+        };
+        search.add_needs();
+        search.links.sort_by_key(|link| (Reverse(link.calls), link.example.clone()));
+        search
+    }
+
+    /// Adds the links that must be together with the rules so far.
+    ///
+    /// Transactions that can be split, and scripts without a known text, get no rule of their own. But what the rules give them
+    /// already is not taken away, except from transactions that the proxies do split.
+    fn add_needs(&mut self) {
+        let placement = placed(&self.rules);
+        let is_needed = |link: &&KeyLink| {
+            link.kind != UseKind::Splittable || (!self.splits && !link.is_apart(&placement))
+        };
+        self.links.extend(self.usage.links.iter().filter(is_needed).cloned());
+        let needs = self.usage.script_needs(&placement);
+        self.links.extend(needs.links);
+        self.links.extend(needs.doubtful.into_iter().filter(|link| !link.is_apart(&placement)));
+        self.reasons = needs.reasons;
+    }
+
+    fn add_joins(&mut self) {
+        self.add_presets();
+        self.doubt_first_words();
+        self.widen(|link| {
+            link.kind == UseKind::Undeclared && !NEW_WORDS.contains(&&link.example[1][..])
+        });
+        self.spread_by_id();
+        self.widen(|_| true);
+        self.remove_needless();
+    }
+
     fn add_presets(&mut self) {
         for preset in self.usage.frameworks() {
             let (placement, rules) = (placed(&self.rules), Vec::from_iter(preset.rules()));
@@ -223,22 +272,29 @@ impl Search<'_> {
             *calls = link.calls.max(*calls);
         }
         let mut needs = Vec::from_iter(by_command.into_iter().map(|(command, (link, calls))| {
-            let [first, second] =
-                link.example.each_ref().map(|key| format!("`{}`", key.escape_ascii()));
-            let (example, calls) = match self.usage.scripts.get(command) {
-                Some(script) => (
-                    format!("the script {command} with {first} {}", script.reach.doubt()),
-                    script.calls,
-                ),
-                None => (
-                    format!("{} with {first} and {second}", command.to_uppercase()),
-                    calls.into_values().fold(0, u64::saturating_add),
-                ),
+            let calls = match self.usage.scripts.get(command) {
+                Some(script) => script.calls,
+                None => calls.into_values().fold(0, u64::saturating_add),
             };
-            RuleNeed { command: command.clone(), example, calls }
+            RuleNeed { command: command.clone(), example: self.in_words(link), calls }
         }));
         needs.sort_by_key(|need| Reverse(need.calls));
         needs.truncate(NEEDS_MAX);
         needs
+    }
+
+    /// What the requests of a link do.
+    fn in_words(&self, link: &KeyLink) -> String {
+        let command = &link.command;
+        let [first, second] = link.example.each_ref().map(|key| key.escape_ascii());
+        if let Some(reason) = self.reasons.get(command) {
+            format!("the script {command} with `{first}` {reason}")
+        } else if link.kind == UseKind::Undeclared {
+            format!("the script {command} with `{first}` was seen to use `{second}`")
+        } else if link.is_search() {
+            format!("{} uses an index, which may have any key", command.to_uppercase())
+        } else {
+            format!("{} with `{first}` and `{second}`", command.to_uppercase())
+        }
     }
 }

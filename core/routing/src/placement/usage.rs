@@ -7,7 +7,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use serde::{Deserialize, Serialize};
 
-use super::{KeyLink, KeyLinks, ScriptReach, ScriptUse};
+use super::{KeyLink, KeyLinks, ScriptUse, Vouches};
 
 const SCRIPTS_MAX: usize = 4096;
 
@@ -28,6 +28,9 @@ pub struct KeyUsage {
     pub scripts: BTreeMap<String, ScriptUse>,
     /// The digests of the other scripts. Their texts may never be sent again.
     pub harmless: BTreeSet<String>,
+    /// The scripts that need no rule by the word of an operator. No dismissal removes them.
+    #[serde(skip_serializing_if = "Vouches::is_empty")]
+    pub vouches: Vouches,
     /// Requests that need a single server whatever the rules are.
     pub unsolvable: BTreeSet<String>,
     /// The uses for which there was no room.
@@ -88,6 +91,7 @@ impl KeyUsage {
             sum.has_requests |= one.has_requests;
             one.links.into_iter().for_each(|link| links.add(link));
             sum.unsolvable.extend(one.unsolvable);
+            sum.vouches.merge(&one.vouches);
             sum.harmless.extend(
                 one.harmless.into_iter().take(SCRIPTS_MAX.saturating_sub(sum.harmless.len())),
             );
@@ -102,9 +106,8 @@ impl KeyUsage {
                 }
             }
         }
-        sum.scripts.retain(|name, script| {
-            script.reach != ScriptReach::Unknown || !sum.harmless.contains(name)
-        });
+        // Such a record is from a time without the text, or from a version that could prove less.
+        sum.scripts.retain(|name, _| !sum.harmless.contains(name));
         let dropped = sum.dropped.saturating_add(links.dropped);
         Self {
             seconds: seconds.unwrap_or(0),
@@ -141,6 +144,7 @@ impl KeyUsage {
             && self.scripts.is_empty()
             && self.harmless.is_empty()
             && self.unsolvable.is_empty()
+            && self.vouches.is_empty()
             && self.dropped == 0)
     }
 
@@ -150,12 +154,20 @@ impl KeyUsage {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         let links = self.links.iter().map(|it| hasher.hash_one((it.kind, &it.shapes, it.bond)));
         let scripts = self.scripts.iter().map(|(name, it)| {
-            hasher.hash_one((name, it.is_observed, it.has_strayed, &it.reach, it.places.len()))
+            hasher.hash_one((
+                name,
+                it.is_observed,
+                it.has_strayed,
+                &it.reach,
+                &it.findings,
+                it.places.len(),
+            ))
         });
         let rest = hasher.hash_one((
             self.has_requests,
             &self.harmless,
             &self.unsolvable,
+            &self.vouches,
             self.dropped > 0,
         ));
         links.chain(scripts).fold(rest, u64::wrapping_add)

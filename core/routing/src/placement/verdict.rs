@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{KeyLink, KeyUsage, Placement, ScriptReach, ScriptUse, UseKind};
+use super::needs::ScriptNeeds;
+use super::script::ALL_DATABASES;
+use super::{KeyLink, KeyUsage, Placement, ScriptUse, UseKind};
 
 const NAMED_MAX: usize = 8;
 
@@ -57,19 +59,7 @@ impl KeyUsage {
         let mut failing = shortened(apart.iter().map(|link| link.failure(placement)));
         failing.extend(shortened(self.unsolvable.iter().cloned()));
         let needs = self.script_needs(placement);
-        let unmet = BTreeSet::from_iter(
-            needs.links.iter().filter(|it| it.is_apart(placement)).map(|it| &it.command),
-        );
-        unknown.extend(shortened(self.scripts.iter().filter_map(|(name, script)| {
-            let gap = match () {
-                () if unmet.contains(name) => script.reach.doubt(),
-                () if !script.is_observed => {
-                    "has not run while the proxy watched its server with MONITOR"
-                }
-                () => return None,
-            };
-            Some(format!("{} {gap}", script.named(name)))
-        })));
+        unknown.extend(self.gaps_of_scripts(&needs, placement));
         unknown.extend((self.dropped > 0).then(|| {
             format!(
                 "{} samples were dropped, because there are too many kinds of keys or scripts",
@@ -83,6 +73,39 @@ impl KeyUsage {
         };
         Judgement { verdict, failing, unknown, assumed: shortened(needs.assumed.into_iter()) }
     }
+
+    /// The scripts that lack a rule or an observation.
+    fn gaps_of_scripts(&self, needs: &ScriptNeeds, placement: &Placement) -> Vec<String> {
+        let all = needs.links.iter().chain(&needs.doubtful);
+        let unmet: BTreeSet<_> =
+            all.filter(|link| link.is_apart(placement)).map(|link| &link.command).collect();
+        let gap_of = |(name, script): (&String, &ScriptUse)| {
+            let gap = if unmet.contains(name) {
+                needs.reasons.get(name)?
+            } else if script.is_observed {
+                return None;
+            } else {
+                "has not run while the proxy watched its server with MONITOR"
+            };
+            Some(format!("{} {gap}", script.named(name)))
+        };
+        let mut gaps = shortened(self.doubted_scripts().filter_map(gap_of));
+        if let Some(link) = needs.doubtful.iter().find(|link| link.is_apart(placement)) {
+            gaps.push(ways_to_a_text(link.database()));
+        }
+        gaps
+    }
+}
+
+/// Only clients have the text of a cached script, and NOSCRIPT would break those that never send it.
+fn ways_to_a_text(database: u32) -> String {
+    let rule = if database == ALL_DATABASES { "*".to_owned() } else { format!("*@{database}") };
+    format!(
+        "no rule is suggested for a script without its text. Send that through a proxy with SCRIPT \
+         LOAD. If the application survives a restart of Redis, SCRIPT FLUSH makes it send all \
+         texts. Otherwise `keyway admin placement add '@join:{rule}'` keeps the whole database in \
+         one slot"
+    )
 }
 
 impl ScriptUse {
@@ -91,22 +114,6 @@ impl ScriptUse {
             format!("the script {name}")
         } else {
             format!("the script {name} with the key `{}`", self.key)
-        }
-    }
-}
-
-impl ScriptReach {
-    /// Why a script needs more than the keys that it was seen to use.
-    pub(super) fn doubt(&self) -> &'static str {
-        match self {
-            Self::Unknown => {
-                "may use any key of its database, because it is a function, or clients have not sent its text since the last SCRIPT FLUSH"
-            }
-            Self::Declared | Self::Prefixes(_) => {
-                "may use other keys that begin like it, or like a text in the script"
-            }
-            Self::Database(_) => "may use any key of its database",
-            Self::Server(_) => "may use any key of any database",
         }
     }
 }
@@ -125,6 +132,10 @@ impl KeyLink {
         let [first, second] = keys.each_ref().map(|key| key.escape_ascii());
         let (command, upper) = (&self.command, self.command.to_uppercase());
         match self.kind {
+            _ if self.is_search() => format!(
+                "{upper} would get an error, because an index needs all keys of database 0 in one \
+                 slot"
+            ),
             UseKind::Undeclared => {
                 let declared =
                     if keys[0].is_empty() { "no key".to_owned() } else { format!("`{first}`") };

@@ -29,6 +29,7 @@ impl Record {
         | Order::CheckServers { .. }
         | Order::SuggestPlacement { .. }
         | Order::PlanPlacement { .. }
+        | Order::FindCrowdedSlots
         | Order::ReserveKeys { .. }
         | Order::DescribeKeys
         | Order::LocateKeys

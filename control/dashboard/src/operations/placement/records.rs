@@ -3,10 +3,13 @@
 //! Bounds: one proxy is asked in each [`ASK_PERIOD`]. The document has at most [`BYTES_MAX`], and is only written for new
 //! records, at most once in a [`WRITE_PAUSE`].
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use routing::placement::{Dismissal, KeyUsage};
+use coordinator::codis3::Proxy;
+use futures_util::future::join_all;
+use routing::placement::{Dismissal, KeyUsage, Vouches};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
@@ -21,9 +24,14 @@ const WRITE_PAUSE: Duration = Duration::from_secs(30);
 /// ZooKeeper takes less than a megabyte.
 const BYTES_MAX: usize = 512 << 10;
 
-/// The stored records, once they are read. Its lock keeps a dismissed record from being stored again.
+/// What the leader knows of the stored records.
 #[derive(Default)]
-pub(crate) struct Records(Mutex<Option<KeyUsage>>);
+pub(crate) struct Records {
+    /// `None` until they are read. Its lock keeps a dismissed record from being stored again.
+    known: Mutex<Option<KeyUsage>>,
+    /// Their vouches, for readers that cannot wait for the lock.
+    vouches: RefCell<Vouches>,
+}
 
 /// Records that cannot be read count as dropped.
 pub(crate) async fn stored(control: &Control) -> Result<KeyUsage, Refusal> {
@@ -37,9 +45,49 @@ pub(crate) async fn stored(control: &Control) -> Result<KeyUsage, Refusal> {
         .unwrap_or_else(|_| KeyUsage { dropped, ..KeyUsage::default() }))
 }
 
+/// Gives a proxy that joins the vouches of the product, so that it refuses none of these scripts.
+pub(crate) async fn introduce(control: &Control, proxy: &Proxy) {
+    if let Ok(usage) = stored(control).await
+        && !usage.vouches.is_empty()
+    {
+        control.proxies.send_vouches(proxy, &usage.vouches).await;
+    }
+}
+
 impl Records {
+    /// The digests of the scripts for which an operator vouches.
+    pub(crate) fn vouched_scripts(&self) -> Vec<String> {
+        self.vouches.borrow().digests()
+    }
+
+    /// Vouches for a script, or withdraws that.
+    pub(crate) async fn vouch(
+        &self,
+        control: &Control,
+        digest: &str,
+        is_withdrawn: bool,
+    ) -> Result<()> {
+        let mut known = self.known.lock().await;
+        let mut usage = stored(control).await?;
+        usage.vouches.merge(&self.vouches.borrow());
+        usage
+            .vouches
+            .decide(digest, is_withdrawn)
+            .map_err(|error| Refusal::new(error.to_string()))?;
+        *known = None;
+        control.store_document(Document::KeyUsage, &usage).await?;
+        self.vouches.borrow_mut().merge(&usage.vouches);
+        let proxies = control.all_proxies();
+        join_all(proxies.iter().map(|proxy| control.proxies.send_vouches(proxy, &usage.vouches)))
+            .await;
+        Ok(())
+    }
+
     /// Runs while this dashboard leads.
     pub(crate) async fn run(self: Rc<Self>, control: Rc<Control>) {
+        if let Ok(usage) = stored(&control).await {
+            self.vouches.borrow_mut().merge(&usage.vouches);
+        }
         for turn in 0_usize.. {
             sleep(ASK_PERIOD).await;
             if control.may_act() && self.collect(&control, turn).await.is_some() {
@@ -50,15 +98,21 @@ impl Records {
 
     /// `None` unless it has written.
     async fn collect(&self, control: &Control, turn: usize) -> Option<()> {
-        let (mut known, proxies) = (self.0.lock().await, control.all_proxies());
+        let (mut known, proxies) = (self.known.lock().await, control.all_proxies());
         let proxy = proxies.get(turn.checked_rem(proxies.len())?)?;
         let mut live = control.proxies.placement(proxy).await.ok()?.usage?;
+        self.vouches.borrow_mut().merge(&live.vouches);
+        let vouches = self.vouches.borrow().clone();
+        if live.vouches != vouches {
+            control.proxies.send_vouches(proxy, &vouches).await;
+        }
         live.shrink(|_| true);
         live.has_records().then_some(())?;
         if known.is_none() {
             *known = Some(stored(control).await.ok()?);
         }
         let mut all = live.completed_by(known.as_ref()?);
+        self.vouches.borrow_mut().merge(&all.vouches);
         all.shrink(|usage| serde_json::to_vec(usage).is_ok_and(|data| data.len() <= BYTES_MAX));
         // The write may fail, so the next turn reads the store.
         known.take_if(|old| old.fingerprint() != all.fingerprint())?;
@@ -68,7 +122,7 @@ impl Records {
 
     /// Removes records from all proxies and from the store. Returns the most that one of them had.
     pub(crate) async fn dismiss(&self, control: &Control, dismissal: &Dismissal) -> Result<usize> {
-        let (mut known, mut count) = (self.0.lock().await, 0);
+        let (mut known, mut count) = (self.known.lock().await, 0);
         for proxy in control.all_proxies() {
             count =
                 count.max(control.proxies.dismiss(&proxy, dismissal).await.map_err(Refusal::new)?);

@@ -9,7 +9,7 @@ use super::{Search, TRIES_MAX, placed};
 use crate::SlotId;
 use crate::placement::rule_set::check_size;
 use crate::placement::shape::prefixes_of;
-use crate::placement::{PlacementRule, RuleError, escaped};
+use crate::placement::{PlacementRule, RuleError, UseKind, escaped};
 
 /// Fewer keys of the sample than this, or than a hundredth of all, are not worth a decision.
 const KEYS_MIN: usize = 20;
@@ -36,20 +36,35 @@ fn with_spread(rules: &[PlacementRule], prefix: &[u8]) -> Vec<PlacementRule> {
 
 impl Search<'_> {
     pub(super) fn spread(&mut self, prefix: &[u8]) -> Result<(), RuleError> {
-        let rules = with_spread(&self.rules, prefix);
-        check_size(&rules)?;
-        if let Some(link) = self.broken_by(&rules) {
-            let reason = match self.usage.scripts.get(&link.command) {
-                Some(_) => format!("the script {} uses such keys", link.command),
-                None => link.failure(&placed(&rules)),
-            };
-            return Err(RuleError::new(format!(
-                "`{}` cannot be spread: {reason}",
-                escaped(prefix)
-            )));
-        }
-        self.rules = rules;
+        self.rules = self.check_spread(&self.rules, prefix)?;
         Ok(())
+    }
+
+    /// Some rules with a further prefix spread. This decides both what is offered and what is accepted.
+    fn check_spread(
+        &self,
+        rules: &[PlacementRule],
+        prefix: &[u8],
+    ) -> Result<Vec<PlacementRule>, RuleError> {
+        let rules = with_spread(rules, prefix);
+        check_size(&rules)?;
+        let Some(link) = self.broken_by(&rules) else { return Ok(rules) };
+        let reason = match self.usage.scripts.get(&link.command) {
+            Some(_) => format!("the script {} uses such keys", link.command),
+            None => link.failure(&placed(&rules)),
+        };
+        Err(RuleError::new(format!("`{}` cannot be spread: {reason}", escaped(prefix))))
+    }
+
+    /// The prefixes that would be offered beyond `offered` if the proxies split transactions.
+    pub(super) fn spreadable_after_split(mut self, offered: &[(Vec<u8>, u64)]) -> Vec<Vec<u8>> {
+        let count = self.links.len();
+        self.links.retain(|link| link.kind != UseKind::Splittable);
+        if self.links.len() == count {
+            return Vec::new();
+        }
+        let is_new = |prefix: &Vec<u8>| offered.iter().all(|(known, _)| known != prefix);
+        self.spreadable().into_iter().map(|(prefix, _)| prefix).filter(is_new).collect()
     }
 
     /// The widest prefixes that can be spread together.
@@ -80,11 +95,9 @@ impl Search<'_> {
         candidates.sort_by_key(|(prefix, weight)| (Reverse(*weight), prefix.len()));
         let (mut rules, mut offers) = (self.rules.clone(), Vec::new());
         for (prefix, weight) in candidates.into_iter().take(TRIES_MAX) {
-            let spread = with_spread(&rules, &prefix);
             if offers.len() < OFFERS_MAX
+                && let Ok(spread) = self.check_spread(&rules, &prefix)
                 && spread != rules
-                && check_size(&spread).is_ok()
-                && self.broken_by(&spread).is_none()
             {
                 rules = spread;
                 offers.push((prefix, weight));

@@ -100,12 +100,20 @@ fn sample(keys: &[String]) -> Vec<StoredKey> {
 fn suggested(current: &[PlacementRule], usage: &KeyUsage, stored: &[String]) -> Vec<PlacementRule> {
     let stored = sample(stored);
     let spread = Vec::from_iter(
-        suggest(current, usage, &stored, &[]).unwrap().spreadable.into_iter().map(|it| it.0),
+        suggest(current, evidence(usage, &stored), &[])
+            .unwrap()
+            .spreadable
+            .into_iter()
+            .map(|it| it.0),
     );
-    let rules = suggest(current, usage, &stored, &spread).unwrap().rules;
+    let rules = suggest(current, evidence(usage, &stored), &spread).unwrap().rules;
     let judgement = usage.judge(&placed(&rules), true, Vec::new());
     assert_eq!(judgement.verdict, UsageVerdict::Ready, "{}: {judgement:?}", text_of(&rules));
     rules
+}
+
+fn evidence<'e>(usage: &'e KeyUsage, stored: &'e [StoredKey]) -> Evidence<'e> {
+    Evidence { usage, stored, splits: true }
 }
 
 fn parsed(texts: &str) -> Vec<PlacementRule> {
@@ -174,7 +182,7 @@ fn the_rules_do_not_depend_on_the_number_of_requests() {
 fn a_rule_names_its_requests_until_these_are_dismissed() {
     let mut usage = recorded(&expanded("a:x a:y a:z, near limit:#", 30));
     let needs = |usage: &KeyUsage| {
-        let new = suggest(&[], usage, &[], &[]).unwrap().new;
+        let new = suggest(&[], evidence(usage, &[]), &[]).unwrap().new;
         Vec::from_iter(
             new.iter().flat_map(|it| &it.needs).map(|it| format!("{}: {}", it.calls, it.example)),
         )
@@ -182,11 +190,11 @@ fn a_rule_names_its_requests_until_these_are_dismissed() {
     assert_eq!(
         needs(&usage),
         [
-            "30: the script near with `limit:0` may use other keys that begin like it, or like a text in the script",
+            "30: the script near with `limit:0` uses keys that it does not declare, so it needs the namespaces of its keys in one slot",
             "30: TEST with `a:x` and `a:y`"
         ]
     );
-    let refusal = suggest(&[], &usage, &[], &[b"a:x".to_vec()]).unwrap_err().to_string();
+    let refusal = suggest(&[], evidence(&usage, &[]), &[b"a:x".to_vec()]).unwrap_err().to_string();
     assert!(refusal.contains("`a:x` cannot be spread"), "{refusal}");
     let dismissal = |command: &str, prefix: &str| Dismissal {
         command: Some(command.to_owned()),
@@ -198,6 +206,42 @@ fn a_rule_names_its_requests_until_these_are_dismissed() {
         [0, 2, 1]
     );
     assert_eq!(needs(&usage), [""; 0]);
+}
+
+#[test]
+fn an_offer_is_accepted_before_and_after_its_rules_are_added() {
+    let usage = recorded(&expanded("any tags:#, +cache:# cache:%", 30));
+    let stored = sample(&expanded("cache:#", 300));
+    let cache = [b"cache:".to_vec()];
+    for splits in [true, false] {
+        let evidence = Evidence { usage: &usage, stored: &stored, splits };
+        for current in [parsed(""), parsed("@join:*@0")] {
+            let advice = suggest(&current, evidence, &[]).unwrap();
+            assert_eq!(text_of(&advice.rules), "@join:*@0");
+            assert_eq!(advice.spreadable.len(), usize::from(splits));
+            assert_eq!(advice.spreadable_after_split == cache, !splits);
+            assert_eq!(suggest(&current, evidence, &cache).is_ok(), splits);
+        }
+    }
+}
+
+#[test]
+fn joins_that_no_record_needs_are_named_with_their_replacements() {
+    for (current, requests, expected) in [
+        ("@join:*@0", "a:{#} b:{#}", "@join:*@0 by "),
+        ("@join:*@0", "jobs:todo jobs:doing", "@join:*@0 by @join:jobs:*"),
+        ("@join:*@0", "any tags:#", ""),
+        ("@join:old:* @join:jobs:* other:*", "jobs:todo jobs:doing", "@join:old:* by "),
+        ("@join:jobs:* @join:*@0", "any tags:#, jobs:todo jobs:doing", ""),
+        ("@join:cart:*", "+cart:# cart:%", ""),
+    ] {
+        let usage = recorded(&expanded(requests, 30));
+        let found: Vec<_> = needless_rules(&parsed(current), evidence(&usage, &[]))
+            .iter()
+            .map(|needless| format!("{} by {}", needless.rule, text_of(&needless.replacements)))
+            .collect();
+        assert_eq!(found.join("; "), expected, "{current}: {requests}");
+    }
 }
 
 #[test]

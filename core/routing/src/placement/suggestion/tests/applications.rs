@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use fastrand::Rng;
 
-use super::{parsed, placed, recorded, sample, suggest, suggested, text_of};
+use super::{evidence, parsed, placed, recorded, sample, suggest, suggested, text_of};
 use crate::placement::Placement;
 
 /// Kinds of requests. `N` is a namespace, `/` a separator, `X` and `Y` are ids, and `A` to `C` are names.
@@ -150,9 +150,10 @@ fn check(seed: u64) -> Result<(), String> {
     let application = Application::invent(random);
     let Application { kinds, requests, stored, cache, beginning } = &application;
     let (usage, sample) = (recorded(requests), sample(stored));
-    let offers = suggest(&[], &usage, &sample, &[]).unwrap().spreadable.into_iter().map(|it| it.0);
+    let offers =
+        suggest(&[], evidence(&usage, &sample), &[]).unwrap().spreadable.into_iter().map(|it| it.0);
     let spread = Vec::from_iter(offers.filter(|prefix| cache[0].as_bytes().starts_with(prefix)));
-    let rules = suggest(&[], &usage, &sample, &spread).unwrap().rules;
+    let rules = suggest(&[], evidence(&usage, &sample), &spread).unwrap().rules;
     let placement = placed(&rules);
     let failure = |text: &str| {
         Err(format!("seed {seed}: {text:.200} with {:.400}: {kinds:?}", text_of(&rules)))
@@ -207,7 +208,7 @@ fn check_gaps(seed: u64) -> Result<(), String> {
         usage.scripts.retain(|_, _| random.bool());
         usage.links.retain(|_| round == 3 || random.bool());
         let (before, part) = (placed(&rules), &stored[..random.usize(..=stored.len())]);
-        rules = suggest(&rules, &usage, &sample(part), &[]).unwrap().rules;
+        rules = suggest(&rules, evidence(&usage, &sample(part)), &[]).unwrap().rules;
         let (after, mut groups) = (placed(&rules), std::collections::BTreeMap::new());
         for key in &keys {
             let first = *groups.entry(before.of(0_u32).hashed(key.as_bytes())).or_insert(*key);
