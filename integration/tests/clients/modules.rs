@@ -4,9 +4,12 @@ use std::time::Duration;
 
 use integration::fake_server::FakeServer;
 use integration::groups::Group;
+use integration::moves::KeptProxy;
 use integration::raw_client::encode;
 use integration::wait::let_pass;
 use integration::{KeywayProxy, RedisServer};
+
+use crate::placement::{printed, run};
 
 fn with_search() -> RedisServer {
     RedisServer::options().redis7().with_search().start()
@@ -50,6 +53,56 @@ fn an_index_is_refused_with_several_servers() {
     assert_eq!(client.text(&words("FT.SEARCH index hello")), expected);
     assert_eq!(client.text(&words("FT.SUGADD words hello 1")), ":1\r\n");
     assert_eq!(client.text(&words("FT.SUGGET words he")), "*1\r\n$5\r\nhello\r\n");
+}
+
+#[test]
+fn an_index_follows_the_rule_for_its_database() {
+    let servers = [with_search(), with_search()];
+    let kept = KeptProxy::start(KeywayProxy::options(), &servers[0]);
+    let proxy = kept.running();
+    let mut client = proxy.client();
+    client.command(&words("FT.CREATE index SCHEMA title TEXT"));
+    client.command(&words("FT.ADD index doc1 1.0 FIELDS title hello"));
+    let advice = printed(&[proxy], "placement suggest --apply");
+    assert!(advice.contains("@join:*@0") && advice.contains("uses an index"), "{advice}");
+
+    // The slot of the database moves with one of these halves, and version 1 of the module keeps its indexes in keys.
+    for slots in ["0-511", "512-1023"] {
+        printed(&[proxy], &format!("slots move --slots {slots} --to {} --wait", servers[1].addr()));
+        assert!(client.text(&words("FT.SEARCH index hello")).contains("doc1"));
+    }
+    let output = run(&[proxy], "placement suggest --spread doc");
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("an index needs all keys"),
+        "{output:?}"
+    );
+}
+
+#[test]
+fn the_slot_of_an_index_only_moves_by_a_copy_to_a_server_with_that_index() {
+    // Version 1 of the module cannot list its indexes. The reply to ROLE stands for a list with the index `master`.
+    let with_index = || {
+        let options = RedisServer::options().redis7().with_search();
+        options.option("rename-command", "ROLE FT._LIST").start()
+    };
+    let servers = [with_index(), with_search(), with_index()];
+    let kept = KeptProxy::start(KeywayProxy::options().config("placement = '*@0'"), &servers[0]);
+    let move_to = |target: usize, method: &str| {
+        let line = format!(
+            "slots move --slots 0-1023 --to {} --method {method} --wait",
+            servers[target].addr()
+        );
+        let output = run(&[kept.running()], &line);
+        (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    for (target, method, refusal) in
+        [(1, "copy", "first create master on"), (2, "migrate", "by a copy")]
+    {
+        let (has_moved, text) = move_to(target, method);
+        assert!(!has_moved && text.contains(refusal), "{text}");
+    }
+    let (has_moved, text) = move_to(2, "copy");
+    assert!(has_moved, "{text}");
 }
 
 /// A server that only declares the first key of its commands, as RedisJSON and RedisBloom do. Each value is its

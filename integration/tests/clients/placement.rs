@@ -3,6 +3,9 @@
 mod advice;
 mod changes;
 mod gaps;
+mod harmless_scripts;
+mod invented_scripts;
+mod scripts;
 
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -43,6 +46,12 @@ pub(crate) fn spreading_command(text: &str) -> Option<String> {
         .filter_map(|line| line.strip_prefix("keyway admin "))
         .find(|line| line.contains("--spread"))?;
     Some(line.replace('\'', ""))
+}
+
+/// The arguments of all commands that a suggestion prints on lines of their own.
+fn printed_commands(text: &str) -> Vec<String> {
+    let lines = text.lines().filter_map(|line| line.strip_prefix("keyway admin "));
+    lines.map(|line| line.replace('\'', "")).collect()
 }
 
 #[track_caller]

@@ -465,3 +465,78 @@ mod slow {
         crate::serve::count(&mut proxy.client(), 2);
     }
 }
+
+#[test]
+fn a_product_keeps_its_vouches_and_gives_them_to_new_proxies() {
+    let scene = Scene::start(2, 2, 1);
+    let admin =
+        |line: &str| printed(&scene, &format!("--dashboard {} {line}", scene.dashboard.addr()));
+    let script = "return redis.call('del', ARGV[1])";
+    let loaded = scene.proxies[0].client().text(&["SCRIPT", "LOAD", script]);
+    let digest = loaded.lines().nth(1).expect("a digest");
+    let call = ["EVAL", script, "1", "lock", "lock"];
+    let has_problem = |product: &Value| product["problems"].to_string().contains(digest);
+    scene.proxies[0].client().command(&call);
+    scene.dashboard.wait_product("the script is a problem", DEADLINE, has_problem);
+
+    assert!(admin(&format!("placement vouch {digest}")).contains(digest));
+    scene.dashboard.wait_product("it is none any more", DEADLINE, |product| !has_problem(product));
+    let dashboard = format!("--dashboard={}", scene.dashboard.addr());
+    let strict =
+        KeywayProxy::options().argument(&dashboard).config("cross_slot = 'strict'").start();
+    integration::wait_until("the new proxy serves", DEADLINE, || {
+        Some(strict.client().text(&["GET", "lock"])).filter(|reply| reply == "$-1\r\n").ok_or(())
+    });
+    assert_eq!(strict.client().text(&call), ":0\r\n");
+    assert!(admin("placement suggest").contains(&format!("vouches for the script {digest}")));
+
+    assert!(!admin(&format!("placement vouch {digest} --withdraw")).contains(digest));
+    assert!(strict.client().text(&call).starts_with("-CROSSSLOT"));
+}
+
+/// Two groups, of which one has all keys because of a rule.
+fn gathered_product() -> Scene {
+    let scene = Scene::start(2, 2, 1);
+    scene
+        .dashboard
+        .expect(&json!({"order": "change_placement", "add": ["@join:*@0"], "remove": []}));
+    scene
+}
+
+#[test]
+fn a_slot_with_most_keys_is_a_warning_that_names_its_rule() {
+    let scene = gathered_product();
+    let mut client = scene.proxies[0].client();
+    client.send(String::from_iter((0..2000).map(|id| format!("SET {id} 1\r\n"))));
+    client.read_replies(2000);
+    let admin = |line: &str| {
+        let mut command = std::process::Command::new(integration::proxy::program());
+        command.args(["admin", "--dashboard", &scene.dashboard.addr().to_string()]);
+        let output = command.args(line.split(' ')).output().expect("run it");
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    };
+    let warning = "100% of all keys, and no rebalance can divide it. The rule `@join:*@0` gathers";
+    for line in ["rebalance", "status"] {
+        let text = admin(line);
+        assert!(text.contains(warning), "{text}");
+    }
+    admin("placement remove @join:*@0");
+    for line in ["rebalance", "status"] {
+        let text = admin(line);
+        assert!(!text.contains("of all keys"), "{text}");
+    }
+}
+
+#[test]
+fn so_is_a_slot_with_most_requests() {
+    let scene = gathered_product();
+    let mut client = scene.proxies[0].client();
+    let requests = String::from_iter((0..1000).map(|id| format!("GET {id}\r\n")));
+    integration::wait_until("it is a warning", DEADLINE, || {
+        client.send(&requests);
+        client.read_replies(1000);
+        let details = scene.dashboard.product()?["details"].to_string();
+        let warning = "of all requests, and no rebalance can divide it. The rule `@join:*@0`";
+        if details.contains(warning) { Ok(()) } else { Err(details) }
+    });
+}
