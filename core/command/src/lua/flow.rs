@@ -170,6 +170,8 @@ impl<'a> Flow<'a> {
         let value = match expression {
             Expression::Constant => Value::default(),
             Expression::Number(_) => Origin::Computed.into(),
+            // Scripts give a variable the empty text until they know its value. That shows no key.
+            Expression::Text(text) if text.is_empty() => Origin::Computed.into(),
             Expression::Text(text) => Origin::literal(text).into(),
             Expression::Local(variable) | Expression::OtherArguments(variable) => {
                 self.variable(*variable)

@@ -19,6 +19,9 @@ const INDIRECT: [&str; 9] = [
     "loadstring",
 ];
 
+/// So many results of `unpack` are told apart.
+const UNPACKED_MAX: u32 = 4;
+
 /// A library or a function of the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Builtin {
@@ -108,7 +111,8 @@ pub(super) fn call(flow: &mut Flow<'_>, function: Builtin, arguments: &Values) -
             let mut results = Values::repeated(flow.read(&first, &Field::Unknown));
             let has_range = arguments.first.len() > 1 || arguments.others.is_some();
             if !has_range {
-                results.first.push(flow.read(&first, &Field::Position(1)));
+                let item = |position| flow.read(&first, &Field::Position(position));
+                results.first = (1..=UNPACKED_MAX).map(item).collect();
             }
             results
         }

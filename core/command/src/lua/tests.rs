@@ -29,6 +29,7 @@ fn calls_with_declared_keys_are_recognized() {
         "local queue = {key = KEYS[1], name = ARGV[1]} function queue:push() R('rpush', self.key, self.name) end queue:push()",
         "local key = KEYS[1] for _, key in ipairs(ARGV) do redis.log(1, key) end R('get', key)",
         "while #KEYS > 0 do R('del', table.remove(KEYS, 1)) end return cjson.encode(KEYS)",
+        "local request = {'set', KEYS[1], ARGV[1]} return R(unpack(request))",
         "local function all(...) R('del', ...) end all(KEYS[1], KEYS[2])",
     ] {
         assert_eq!(reach(script), ScriptReach::Declared, "{script}");
@@ -123,6 +124,16 @@ fn the_summary_says_what_a_script_does() {
         ("R(ARGV[1], KEYS[1])", "computes the name of a command (line 1)"),
     ] {
         assert_eq!(analysis(script).findings.summary, summary);
+    }
+}
+
+#[test]
+fn placeholders_and_the_words_of_a_computed_request_name_no_key() {
+    for script in [
+        "local queue = '' if ARGV[1] then queue = ARGV[1] end R('llen', queue .. ':active')",
+        "local request = {'hmset', KEYS[1]} table.insert(request, 'field') R(unpack(request))",
+    ] {
+        assert_eq!(reach(script), ScriptReach::Database(Vec::new()), "{script}");
     }
 }
 

@@ -24,9 +24,9 @@ const KEY_DISTANCE_MAX: usize = 3;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Doubt {
     OtherDatabase(String),
+    VariableCommand,
     /// The keys of this command have no fixed position, or it has none.
     UnnamedKeys(String),
-    VariableCommand,
     IndirectCall,
     Reflection(&'static str),
     ChangesGlobal,
@@ -82,21 +82,32 @@ impl<'a> KeyUses<'a> {
 
     /// Adds a call of `redis.call`.
     pub(super) fn add_call(&mut self, arguments: &Values, line: usize) {
-        for origin in arguments.get(0).origins() {
-            let Origin::Literal(name) = origin else {
-                self.doubt(Doubt::VariableCommand, line);
-                continue;
-            };
-            let command = self.commands.lookup(name);
-            if command.and_then(|command| self.add_keys(command, arguments, line)).is_some() {
-                continue;
+        let names = arguments.get(0);
+        let mut known = Vec::new();
+        for origin in names.origins() {
+            match origin {
+                Origin::Literal(name) => match self.commands.lookup(name) {
+                    Some(command) => known.push(command),
+                    None => self.doubt_command(name, line),
+                },
+                _ => self.doubt(Doubt::VariableCommand, line),
             }
-            let shown = name.to_ascii_uppercase().escape_ascii().to_string();
-            if ACROSS_DATABASES.iter().any(|known| known.eq_ignore_ascii_case(&shown)) {
-                self.doubt(Doubt::OtherDatabase(shown), line);
-            } else {
-                self.doubt(Doubt::UnnamedKeys(shown), line);
+        }
+        // Otherwise the names come from a table with other values, and so would the keys: they would only mislead.
+        let has_only_commands = known.len() == names.origins().len();
+        for command in known {
+            if !has_only_commands || self.add_keys(command, arguments, line).is_none() {
+                self.doubt_command(command.name().as_bytes(), line);
             }
+        }
+    }
+
+    fn doubt_command(&mut self, name: &[u8], line: usize) {
+        let shown = name.to_ascii_uppercase().escape_ascii().to_string();
+        if ACROSS_DATABASES.iter().any(|known| known.eq_ignore_ascii_case(&shown)) {
+            self.doubt(Doubt::OtherDatabase(shown), line);
+        } else {
+            self.doubt(Doubt::UnnamedKeys(shown), line);
         }
     }
 
@@ -117,8 +128,6 @@ impl<'a> KeyUses<'a> {
         for origin in key.origins() {
             let origin = match origin {
                 Origin::FirstKey | Origin::DeclaredKey => continue,
-                // Scripts begin a variable with the empty text, and do not mean it as a key.
-                Origin::Literal(text) if text.is_empty() => Origin::Computed,
                 Origin::Table(_) | Origin::Function(_) | Origin::Builtin(_) => Origin::Computed,
                 other => other.clone(),
             };
@@ -217,6 +226,7 @@ fn key_in_words(origin: &Origin) -> String {
         Origin::DeclaredKeyAndMore => "a key that begins with an element of KEYS".to_owned(),
         Origin::OwnHashTag => "a key whose hash tag it builds itself".to_owned(),
         Origin::Argument => "a key from ARGV".to_owned(),
+        Origin::ArgumentAndMore => "a key whose beginning is in ARGV".to_owned(),
         Origin::Reply => "a key that it has read from the server".to_owned(),
         _ => "a key that it computes".to_owned(),
     }

@@ -31,8 +31,10 @@ pub(super) enum Origin {
     PrefixedKey(Vec<u8>),
     /// The script puts a value into braces.
     OwnHashTag,
-    /// It begins with an element of `ARGV`, or with a part of one.
+    /// An element of `ARGV`, or a part of one.
     Argument,
+    /// Such an argument, followed by something.
+    ArgumentAndMore,
     /// It begins with the reply to a command, or with a part of one.
     Reply,
     /// Anything, also a table or a function that the analysis has lost track of.
@@ -99,7 +101,8 @@ impl Origin {
             }
             // Only the first hash tag of a key counts.
             (Self::Prefixed(text), _) if has_hash_tag(text) => self.clone(),
-            (Self::Argument | Self::Reply | Self::OwnHashTag, _) => self.clone(),
+            (Self::Argument | Self::ArgumentAndMore, _) => Self::ArgumentAndMore,
+            (Self::Reply | Self::OwnHashTag, _) => self.clone(),
             (Self::Computed | Self::Table(_) | Self::Function(_) | Self::Builtin(_), _) => {
                 Self::Computed
             }

@@ -18,7 +18,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::link::NEW_WORDS;
-use super::presets::PresetScripts;
 use super::script::{ALL_DATABASES, ScriptPlace, is_digest};
 use super::shape::{KEY_BYTES_MAX, halves, has_digit, namespace_of};
 use super::{
@@ -188,14 +187,9 @@ impl ScriptUse {
         let is_own = |key: &[u8]| preset.rules().any(|rule| rule.matches(0, key));
         // A prefix such as `bull:` lacks the name of the queue and what follows it.
         let is_named_own = |key: &Vec<u8>| is_own(key) || is_own(&[key, &b":"[..]].concat());
-        let does_no_more = match preset.scripts {
-            PresetScripts::Harmless => false,
-            PresetScripts::BuildKeys => !self.findings.takes_keys_from_arguments,
-            PresetScripts::TakeKeysFromArguments => true,
-        };
-        does_no_more
+        (preset.passes_keys_as_arguments || !self.findings.takes_keys_from_arguments)
             && matches!(self.reach, ScriptReach::Prefixes(_) | ScriptReach::Database(_))
-            && is_own(&place.key)
+            && preset.has_script_with(&place.key)
             && self.named_keys().iter().all(is_named_own)
     }
 

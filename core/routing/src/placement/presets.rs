@@ -14,18 +14,10 @@ pub struct Preset {
     rules: &'static str,
     /// Patterns of keys that only this framework uses.
     signs: &'static str,
-    pub(super) scripts: PresetScripts,
-}
-
-/// What the scripts of a framework do. A script that does more is not its own, whatever its keys look like (INVARIANT J-3).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PresetScripts {
-    /// It has none, or they only use their declared keys.
-    Harmless,
-    /// They build keys from their declared keys, from its prefixes and from stored data.
-    BuildKeys,
-    /// They also get the beginnings of keys as arguments.
-    TakeKeysFromArguments,
+    /// Patterns of the first keys of its scripts that use undeclared keys. A script with another key is not its own (INVARIANT J-3).
+    script_keys: &'static str,
+    /// Those scripts get whole keys as arguments. Otherwise a script that does so is not its own.
+    pub(super) passes_keys_as_arguments: bool,
 }
 
 /// All presets. Of two with the same rules, the one with more specific keys comes first.
@@ -35,14 +27,16 @@ pub static PRESETS: [Preset; 7] = [
         title: "BullMQ",
         rules: "bull:{*}:*",
         signs: "bull:*:meta bull:*:events",
-        scripts: PresetScripts::TakeKeysFromArguments,
+        script_keys: "bull:*:*",
+        passes_keys_as_arguments: true,
     },
     Preset {
         name: "bull",
         title: "Bull",
         rules: "bull:{*}:*",
         signs: "bull:*:wait bull:*:active",
-        scripts: PresetScripts::TakeKeysFromArguments,
+        script_keys: "bull:*:*",
+        passes_keys_as_arguments: true,
     },
     Preset {
         name: "celery",
@@ -50,7 +44,8 @@ pub static PRESETS: [Preset; 7] = [
         // Queues have one list per priority, whose names end with these two bytes and a digit.
         rules: r"celery*=celery unacked*=celery _kombu.*=celery *.pidbox*=celery *\x06\x16*=celery",
         signs: r"*\x06\x16* _kombu.* unacked_index",
-        scripts: PresetScripts::Harmless,
+        script_keys: "_kombu.*",
+        passes_keys_as_arguments: false,
     },
     Preset {
         name: "sidekiq",
@@ -58,21 +53,24 @@ pub static PRESETS: [Preset; 7] = [
         rules: "queue:*=sidekiq queues=sidekiq schedule=sidekiq retry=sidekiq dead=sidekiq stat:*=sidekiq \
                 processes=sidekiq",
         signs: "stat:processed queue:default",
-        scripts: PresetScripts::Harmless,
+        script_keys: "",
+        passes_keys_as_arguments: false,
     },
     Preset {
         name: "rq",
         title: "RQ",
         rules: "rq:*",
         signs: "rq:job:* rq:queue:* rq:worker:*",
-        scripts: PresetScripts::BuildKeys,
+        script_keys: "rq:*",
+        passes_keys_as_arguments: false,
     },
     Preset {
         name: "arq",
         title: "arq",
         rules: "arq:*",
         signs: "arq:job:* arq:queue",
-        scripts: PresetScripts::Harmless,
+        script_keys: "",
+        passes_keys_as_arguments: false,
     },
     Preset {
         name: "dramatiq",
@@ -80,7 +78,8 @@ pub static PRESETS: [Preset; 7] = [
         // Its script declares only the key `dramatiq`.
         rules: "dramatiq dramatiq:*=dramatiq",
         signs: "dramatiq dramatiq:*",
-        scripts: PresetScripts::BuildKeys,
+        script_keys: "dramatiq",
+        passes_keys_as_arguments: false,
     },
 ];
 
@@ -108,6 +107,11 @@ impl Preset {
         rules.map(|rule| rule.clone().into_join(rule.beginning()))
     }
 
+    /// Whether one of its scripts may have this first key.
+    pub(super) fn has_script_with(&self, key: &[u8]) -> bool {
+        parsed(self.script_keys).any(|pattern| pattern.matches(0, key))
+    }
+
     pub(super) fn signs(&self) -> Vec<PlacementRule> {
         parsed(self.signs).collect()
     }
@@ -123,8 +127,10 @@ mod tests {
 
     #[test]
     fn all_texts_are_rules() {
-        for texts in PRESETS.iter().flat_map(|preset| [preset.rules, preset.signs]) {
-            assert_eq!(parsed(texts).count(), texts.split(' ').count(), "{texts}");
+        for texts in
+            PRESETS.iter().flat_map(|preset| [preset.rules, preset.signs, preset.script_keys])
+        {
+            assert_eq!(parsed(texts).count(), texts.split_terminator(' ').count(), "{texts}");
         }
     }
 }

@@ -88,7 +88,7 @@ pub struct TextFindings {
     pub before_keys: Vec<Vec<u8>>,
     /// The text shows an undeclared key. Otherwise it only fails to prove that there is none.
     pub builds_keys: bool,
-    /// An argument supplies the beginning of a key.
+    /// An argument supplies the whole name of a key.
     pub takes_keys_from_arguments: bool,
 }
 

@@ -31,6 +31,7 @@ fn the_text_outranks_a_hash_tag_and_the_keys_of_a_preset() {
         ("'{all}:' .. ARGV[1]", "login:{all}", "need no further rule"),
         ("'ban:' .. KEYS[1]", "login:{42}", "need no further rule"),
         ("ARGV[1]", "celery-once:1", "gives INCR a key from ARGV (line 1), so it may use any key"),
+        ("ARGV[1] .. ':count'", "celery-once:1", "@join:*@0"),
         ("ARGV[1]", "rq:job:1", "@join:*@0"),
         ("'banned:' .. ARGV[1]", "bull:mail:meta", "@join:banned:*"),
     ] {
