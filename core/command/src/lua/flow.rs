@@ -322,7 +322,7 @@ impl<'a> Flow<'a> {
         }
     }
 
-    fn call(&mut self, callee: &Value, arguments: &Values) -> Values {
+    pub(super) fn call(&mut self, callee: &Value, arguments: &Values) -> Values {
         let mut results = Values::repeated(Value::default());
         for origin in callee.origins() {
             if !self.spend(1 + arguments.size()) {

@@ -35,6 +35,8 @@ pub(super) enum Builtin {
     Codecs,
     /// `redis.call` or `redis.pcall`
     Call,
+    /// The `pcall` of Lua.
+    ProtectedCall,
     Unpack,
     /// `pairs` or `ipairs`
     Pairs,
@@ -63,6 +65,7 @@ pub(super) fn global(flow: &mut Flow<'_>, name: &[u8]) -> Origin {
         b"table" => Builtin::Tables,
         b"string" => Builtin::Strings,
         b"cjson" | b"cmsgpack" => Builtin::Codecs,
+        b"pcall" => Builtin::ProtectedCall,
         b"unpack" => Builtin::Unpack,
         b"pairs" | b"ipairs" => Builtin::Pairs,
         b"next" => Builtin::Next,
@@ -107,6 +110,7 @@ pub(super) fn call(flow: &mut Flow<'_>, function: Builtin, arguments: &Values) -
             flow.uses.add_call(arguments, flow.line);
             Values::exactly([Origin::Reply.into()])
         }
+        Builtin::ProtectedCall => protected_call(flow, arguments),
         Builtin::Unpack => {
             let mut results = Values::repeated(flow.read(&first, &Field::Unknown));
             let has_range = arguments.first.len() > 1 || arguments.others.is_some();
@@ -142,6 +146,20 @@ pub(super) fn call(flow: &mut Flow<'_>, function: Builtin, arguments: &Values) -
             flow.call_unknown(arguments)
         }
     }
+}
+
+/// `pcall` returns whether a function has succeeded, and then its results or an error.
+fn protected_call(flow: &mut Flow<'_>, arguments: &Values) -> Values {
+    let function = arguments.get(0);
+    // If it could call itself, the analysis might not end.
+    if function.origins().any(|origin| *origin == Origin::Builtin(Builtin::ProtectedCall)) {
+        return flow.call_unknown(arguments);
+    }
+    let first = arguments.first.iter().skip(1).cloned().collect();
+    let results = flow.call(&function, &Values { first, others: arguments.others.clone() });
+    let mut results = results.or(&Values::exactly([Origin::Computed.into()]));
+    results.first.insert(0, Value::default());
+    results
 }
 
 /// Lets each item of a table get any position, and returns what they may be.

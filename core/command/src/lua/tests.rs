@@ -30,6 +30,7 @@ fn calls_with_declared_keys_are_recognized() {
         "local key = KEYS[1] for _, key in ipairs(ARGV) do redis.log(1, key) end R('get', key)",
         "while #KEYS > 0 do R('del', table.remove(KEYS, 1)) end return cjson.encode(KEYS)",
         "local request = {'set', KEYS[1], ARGV[1]} return R(unpack(request))",
+        "return pcall(redis.call, 'get', KEYS[1])",
         "local function all(...) R('del', ...) end all(KEYS[1], KEYS[2])",
     ] {
         assert_eq!(reach(script), ScriptReach::Declared, "{script}");
@@ -90,13 +91,15 @@ fn everything_else_can_use_any_key() {
         "local key = KEYS[1] key, t[1] = ARGV[1], 2 R('get', key)",
         "local key = KEYS[1] and ARGV[1] R('get', key)",
         "local key = KEYS[1] local function f(key) R('get', key) end f(ARGV[1])",
-        "local function f(key) R('get', key) end f(KEYS[1]) pcall(f, 'a')",
+        "local function f(key) R('get', key) end f(KEYS[1]) xpcall(f, f)",
         "string.gsub(ARGV[1], '%w+', function(key) R('del', key) end)",
         "local key = KEYS[1] for _, key in ipairs(ARGV) do R('get', key) end",
         "local key = KEYS[1] local a, key = f() R('get', key)",
         "local unpack = f return R('del', unpack(KEYS))",
         "table.insert = print return 1",
-        "return pcall(redis.call, 'get', 'a')",
+        "return pcall(pcall, redis.call, 'get', 'a')",
+        "local function f(...) return pcall(...) end f(pcall, redis.call)",
+        "local _, key = pcall(function() return KEYS[1] end) R('get', key)",
         "return redis['ca' .. 'll']('get', 'a')",
         "return _G['red' .. 'is'].call('get', 'a')",
         "return R('get', KEYS[1]) --[[",
@@ -106,7 +109,7 @@ fn everything_else_can_use_any_key() {
     for script in [
         "R('move', KEYS[1], 1)",
         "R('copy', KEYS[1], KEYS[2], 'db', 1)",
-        "pcall(redis.call, 'select', 1)",
+        "coroutine.wrap(redis.call)('select', 1)",
     ] {
         assert_eq!(reach(script), ScriptReach::Server(Vec::new()), "{script}");
     }
