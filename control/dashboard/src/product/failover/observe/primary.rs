@@ -112,8 +112,9 @@ impl Comparing<'_> {
         let is_best = self.answering().all(|(_, other)| offset(other) <= offset(state));
         // Published messages make the stream longer than the file, but are in neither file.
         let has_no_more = proof == Proof::Files || self.reaches_stream_of(addr);
-        let is_current =
-            is_best && state.link.is_some() && self.currency(addr).is_ok() && has_no_more;
+        // Without the last answers of the primary, nothing shows for how long the replica has been behind.
+        let has_known_age = self.recent().is_some() && self.currency(addr).is_ok();
+        let is_current = is_best && state.link.is_some() && has_known_age && has_no_more;
         let position = Position { id: state.history.clone()?, offset: state.offset };
         is_current.then_some(BeforeRestart { position, time: self.scene.now })
     }

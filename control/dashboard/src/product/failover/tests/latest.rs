@@ -276,3 +276,18 @@ fn a_replica_takes_over_after_a_second_crash_although_its_stream_had_messages() 
     assert_eq!(world.look().primary, PrimaryState::Serving);
     assert_eq!(world.die().steps(), [park(R), take_over(R)]);
 }
+
+#[test]
+fn but_not_if_no_dashboard_has_seen_how_old_its_data_is() {
+    let mut world = World::unknown();
+    world.group.servers.pop();
+    for _ in 0..2 {
+        world.set(P, primary("p1", "a", 500, &file(9000, "")));
+        world.set(R, replica("r1", "a", 500, &file(4000, UP))).look();
+    }
+    world.recents = Recents::default();
+    world.set(P, primary("p2", "b", 0, &file(90_000, "")));
+    world.set(R, replica("r1", "a", 500, &file(4000, ""))).look();
+    assert_eq!(world.look().primary, PrimaryState::Serving);
+    assert!(!world.die().steps().contains(&take_over(R)));
+}
