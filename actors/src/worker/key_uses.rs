@@ -25,6 +25,7 @@ use crate::worker::{Shared, Worker};
 const RECORDS: usize = 32;
 
 const SCRIPTS_MAX: usize = 1024;
+const UNRECORDED_MAX: usize = 4096;
 
 /// The first calls of a script are all observed.
 const FIRST_CALLS: u32 = 8;
@@ -59,6 +60,23 @@ pub(crate) struct KeyUses {
 }
 
 impl KeyUses {
+    /// Gives a script what an earlier process has read in its text. Clients need not send that again after a restart of the proxy.
+    fn recall(&self, name: &[u8], script: &mut ScriptUse) {
+        let Ok(name) = str::from_utf8(name) else { return };
+        let earlier = locked(&self.earlier);
+        if earlier.harmless.contains(name) {
+            script.reach = ScriptReach::Declared;
+        } else if let Some(known) = earlier.scripts.get(name)
+            && !known.findings.summary.is_empty()
+        {
+            script.learn(ScriptAnalysis {
+                reach: known.reach.clone(),
+                findings: known.findings.clone(),
+            });
+            script.has_tagged_values = known.has_tagged_values;
+        }
+    }
+
     pub(crate) fn is_vouched_for(&self, name: &[u8]) -> bool {
         str::from_utf8(name).is_ok_and(|digest| locked(&self.earlier).vouches.has(digest))
     }
@@ -103,6 +121,8 @@ pub(crate) struct UseRecord {
     /// BOUND: two per command.
     pub(crate) unsolvable: BTreeSet<String>,
     scripts: BTreeMap<Box<[u8]>, Script>,
+    /// The recent scripts for which there was no room, so that not each call examines its text. BOUND: [`UNRECORDED_MAX`].
+    unrecorded: HashSet<Box<[u8]>>,
 }
 
 /// What a worker knows about a script.
@@ -139,6 +159,7 @@ impl UseRecord {
         &mut self,
         name: &[u8],
         analyse: impl FnOnce() -> ScriptAnalysis,
+        uses: &KeyUses,
         visit: impl FnOnce(&mut Script) -> T,
     ) -> Option<T> {
         if let Some(script) = self.scripts.get_mut(name) {
@@ -148,11 +169,21 @@ impl UseRecord {
             }
             return (!script.is_plain()).then(|| visit(script));
         }
+        if self.unrecorded.contains(name) {
+            return None;
+        }
         let mut new = Script::default();
         new.known.learn(analyse());
+        if new.lacks_text() {
+            uses.recall(name, &mut new.known);
+        }
         // Clients that generate a script for each request must not take all room.
         if self.scripts.len() >= SCRIPTS_MAX >> u8::from(new.is_plain()) {
             self.links.dropped += u64::from(!new.is_plain());
+            if self.unrecorded.len() >= UNRECORDED_MAX {
+                self.unrecorded.clear();
+            }
+            self.unrecorded.insert(name.into());
             return None;
         }
         let script = self.scripts.entry(name.into()).or_insert(new);
@@ -185,6 +216,7 @@ impl UseRecord {
     }
 
     fn dismiss(&mut self, dismissal: &Dismissal) {
+        self.unrecorded.clear();
         self.links.retain(|link| !dismissal.takes_link(link));
         self.scripts.retain(|name, script| {
             script.is_plain()
@@ -197,9 +229,11 @@ impl UseRecord {
     }
 }
 
-fn keys_of_call<'a>(database: u16, args: &Args<'a>) -> DeclaredKeys<'a> {
-    let positions = (3..args.len()).take(declared_keys(args).0);
-    DeclaredKeys::new(database.into(), positions.filter_map(|index| args.get(index)))
+fn keys_of_call<'a>(script: &ScriptUse, database: u16, args: &Args<'a>) -> DeclaredKeys<'a> {
+    let count = declared_keys(args).0;
+    let values = || (3..args.len()).filter_map(|index| args.get(index));
+    let keys = DeclaredKeys::new(database.into(), values().take(count));
+    if script.may_append_to_text() { keys.with_arguments(values().skip(count)) } else { keys }
 }
 
 /// The number of keys in the call of a script, and the first one, which is empty if there is none.
@@ -217,13 +251,13 @@ impl Script {
     pub(crate) fn count(&mut self, database: u16, args: &Args<'_>) -> bool {
         self.known.calls += 1;
         self.known.note_values((3..args.len()).filter_map(|index| args.get(index)));
-        self.known.lacks(keys_of_call(database, args))
+        self.known.lacks(keys_of_call(&self.known, database, args))
     }
 
     pub(crate) fn note_sent(&mut self, database: u16, args: &Args<'_>) {
         let key = declared_keys(args).1;
         self.known.key = key.get(..KEY_BYTES_MAX).unwrap_or(key).escape_ascii().to_string();
-        self.known.note(keys_of_call(database, args));
+        self.known.note(keys_of_call(&self.known, database, args));
         self.is_sent = true;
     }
 
@@ -247,7 +281,7 @@ impl Script {
         if covered.basis != basis {
             *covered = CoveredPlaces { basis, places: Vec::new() };
         }
-        let call = known.call_with(keys_of_call(database, args));
+        let call = known.call_with(keys_of_call(known, database, args));
         if covered.places.iter().any(|place| place.covers(call)) {
             return true;
         }

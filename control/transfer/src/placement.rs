@@ -207,7 +207,10 @@ impl RuleChange<'_> {
 
     fn warnings(&self, proxies: &[ProxyReports]) -> Vec<String> {
         let ([old, new], usage) = (self.placements(), usage_of(proxies));
-        let broken = usage.links.iter().find(|link| link.is_apart(&new) && !link.is_apart(&old));
+        let splits = all_split(proxies);
+        let mut needs =
+            usage.links.iter().filter(|link| !splits || link.kind != UseKind::Splittable);
+        let broken = needs.find(|link| link.is_apart(&new) && !link.is_apart(&old));
         let shadowed =
             self.new.iter().enumerate().filter(|(_, rule)| !self.old.contains(rule)).filter_map(
                 |(place, rule)| {

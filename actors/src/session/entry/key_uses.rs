@@ -55,13 +55,14 @@ fn hold_script(session: &mut SessionActor, request: &Request<'_>, command: &Comm
         _ => worker.shared.analyse_stored(&name),
     };
     let database = session.client.next_database();
-    let (is_due, is_new) = worker.key_uses().with_script(&name, analyse, |script| {
-        (
-            !matches!(plan, Plan::Reject(_))
-                && script.is_due(database, args, worker.clock.now_ms()),
-            script.count(database, args),
-        )
-    })?;
+    let (is_due, is_new) =
+        worker.key_uses().with_script(&name, analyse, &worker.shared.placement.uses, |script| {
+            (
+                !matches!(plan, Plan::Reject(_))
+                    && script.is_due(database, args, worker.clock.now_ms()),
+                script.count(database, args),
+            )
+        })?;
     session.stages.observed_script = (is_due || is_new).then_some(request.ticket);
     let key = is_due.then(|| declared_keys(args).1)?;
     let owner = worker.servers.slot_owners.of(worker.current_slot_of(database, key))?;

@@ -277,7 +277,9 @@ impl<'a> Flow<'a> {
                 Origin::Builtin(builtin) => value.insert(library::member(self, *builtin, field)),
                 Origin::Argument | Origin::Reply => value.insert(origin.clone()),
                 // Texts have the functions of this library as their methods.
-                Origin::Literal(_) => value.insert(library::member(self, Builtin::Strings, field)),
+                _ if origin.text().is_some() => {
+                    value.insert(library::member(self, Builtin::Strings, field))
+                }
                 _ => value.insert(Origin::Computed),
             };
         }

@@ -46,6 +46,8 @@ pub(super) enum Builtin {
     Sort,
     Concat,
     Format,
+    /// It returns a text that probably begins like its first argument, such as `string.lower`.
+    Convert,
     Decode,
     /// It neither changes its arguments nor keeps them.
     Pure,
@@ -69,7 +71,8 @@ pub(super) fn global(flow: &mut Flow<'_>, name: &[u8]) -> Origin {
         b"unpack" => Builtin::Unpack,
         b"pairs" | b"ipairs" => Builtin::Pairs,
         b"next" => Builtin::Next,
-        b"type" | b"tostring" | b"tonumber" => Builtin::Pure,
+        b"tostring" => Builtin::Convert,
+        b"type" | b"tonumber" => Builtin::Pure,
         _ => {
             if let Some(name) = INDIRECT.into_iter().find(|known| known.as_bytes() == name) {
                 flow.uses.doubt(Doubt::Reflection(name), flow.line);
@@ -94,6 +97,7 @@ pub(super) fn member(flow: &mut Flow<'_>, library: Builtin, field: &Field) -> Or
         (Builtin::Tables, b"sort") => Builtin::Sort,
         (Builtin::Tables, b"concat") => Builtin::Concat,
         (Builtin::Strings, b"format") => Builtin::Format,
+        (Builtin::Strings, b"lower" | b"upper" | b"gsub") => Builtin::Convert,
         (Builtin::Codecs, b"decode" | b"unpack") => Builtin::Decode,
         (Builtin::Tables, b"getn" | b"maxn") | (Builtin::Codecs, b"encode" | b"pack") => {
             Builtin::Pure
@@ -140,6 +144,10 @@ pub(super) fn call(flow: &mut Flow<'_>, function: Builtin, arguments: &Values) -
         }
         Builtin::Concat => Values::exactly([concat(flow, arguments)]),
         Builtin::Format => Values::exactly([format(flow, arguments)]),
+        Builtin::Convert => {
+            flow.escape(&arguments.any_from(1));
+            Values::repeated(converted(&first))
+        }
         Builtin::Decode => Values::repeated(decoded(&first)),
         Builtin::Pure => Values::exactly([Origin::Computed.into()]),
         Builtin::Api | Builtin::Tables | Builtin::Strings | Builtin::Codecs => {
@@ -200,29 +208,46 @@ fn concat(flow: &mut Flow<'_>, arguments: &Values) -> Value {
 fn format(flow: &mut Flow<'_>, arguments: &Values) -> Value {
     let mut result = Value::default();
     for origin in arguments.get(0).origins() {
-        let parts = match origin {
-            Origin::Literal(pattern) => parts_of(pattern, arguments),
-            _ => None,
+        match origin {
+            Origin::Literal(pattern) => {
+                result.add(&flow.concatenate(&parts_of(pattern, arguments)))
+            }
+            _ => result.add(&converted(&origin.clone().into())),
         };
-        result.add(&parts.map_or(Origin::Computed.into(), |parts| flow.concatenate(&parts)));
     }
     result
 }
 
-/// `None`: the pattern has more than `%s` and `%d`.
-fn parts_of(pattern: &[u8], arguments: &Values) -> Option<Vec<Value>> {
-    let mut pieces = pattern.split(|byte| *byte == b'%');
-    let mut parts = vec![Origin::literal(pieces.next()?).into()];
-    for (index, piece) in (1..).zip(pieces) {
-        let (conversion, text) = piece.split_first()?;
-        parts.push(match conversion {
-            b's' => arguments.get(index),
-            b'd' => Origin::Computed.into(),
-            _ => return None,
-        });
+fn parts_of(mut pattern: &[u8], arguments: &Values) -> Vec<Value> {
+    let mut parts = Vec::new();
+    let mut argument = 0;
+    while let Some(percent) = memchr::memchr(b'%', pattern) {
+        let (text, conversion) = pattern.split_at(percent);
         parts.push(Origin::literal(text).into());
+        let is_end = |byte: &u8| byte.is_ascii_alphabetic() || *byte == b'%';
+        let len = 2 + conversion.iter().skip(1).take_while(|byte| !is_end(byte)).count();
+        let (conversion, later) = conversion.split_at(len.min(conversion.len()));
+        argument += usize::from(conversion != b"%%");
+        parts.push(match conversion {
+            b"%%" => Origin::literal(b"%").into(),
+            b"%s" => arguments.get(argument),
+            _ => Origin::Computed.into(),
+        });
+        pattern = later;
     }
-    Some(parts)
+    parts.push(Origin::literal(pattern).into());
+    parts
+}
+
+/// A converted text may be anything. Its literal beginning still shows a namespace that the script uses.
+fn converted(text: &Value) -> Value {
+    let mut value = Value::from(Origin::Computed);
+    for origin in text.origins() {
+        if matches!(origin, Origin::Prefixed(_) | Origin::PrefixedKey(_)) {
+            value.insert(origin.clone());
+        }
+    }
+    value
 }
 
 /// What is decoded from an argument or a reply has the same origin.

@@ -1,6 +1,6 @@
 //! Reads the statements of Lua 5.1. It accepts some scripts that a server refuses, which does no harm: those never run.
 //!
-//! Bounds: [`DEPTH_MAX`] nested blocks and expressions, which also limits the stack of the analysis.
+//! Bounds: [`DEPTH_MAX`] nested blocks and expressions, which also limits the stack of the analysis, and [`NAMES_MAX`].
 
 mod expressions;
 
@@ -8,6 +8,9 @@ use super::syntax::{Expression, Function, FunctionId, Script, Statement, Step, V
 use super::tokens::Token;
 
 const DEPTH_MAX: usize = 48;
+
+/// The most visible variables, and targets of one assignment. Lua itself permits 200 in each function.
+const NAMES_MAX: usize = 400;
 
 /// `None`: it is no valid script, or is nested too deeply.
 pub(super) fn parse<'s>(tokens: &[(Token<'s>, usize)]) -> Option<Script<'s>> {
@@ -126,10 +129,13 @@ impl<'t, 's> Parser<'t, 's> {
     }
 
     fn statements(&mut self) -> Option<()> {
-        while !self.is_at_end_of_block() {
+        while self.names.len() <= NAMES_MAX {
+            if self.is_at_end_of_block() {
+                return Some(());
+            }
             self.statement()?;
         }
-        Some(())
+        None
     }
 
     fn block(&mut self) -> Option<()> {
@@ -248,7 +254,7 @@ impl<'t, 's> Parser<'t, 's> {
 
     fn assignment_or_call(&mut self, line: usize) -> Option<()> {
         let targets = self.separated(&[","], Self::path)?;
-        let statement = if self.take("=") {
+        let statement = if targets.len() <= NAMES_MAX && self.take("=") {
             Statement::Assignment { targets, values: self.expressions()? }
         } else {
             let [call] = targets.try_into().ok()?;

@@ -48,7 +48,7 @@ fn so_are_keys_with_a_known_beginning() {
             vec![KeyText::AfterFirstKey],
         ),
         ("R('incr', 'total:' .. ARGV[1]) R('del', 'all')", named()),
-        ("R('incr', string.format('total:%s:%d', ARGV[1], 1))", vec![total()]),
+        ("R('incr', string.format('total:%s:%02d%%', ARGV[1], 1))", vec![total()]),
         (
             "local function name(id) return 'tot' .. '\\97l:' .. id end R('incr', name(1))",
             vec![total()],
@@ -59,6 +59,10 @@ fn so_are_keys_with_a_known_beginning() {
     for script in [
         "R(ARGV[1]) R('incr', 'total:' .. ARGV[1]) R('del', 'all')",
         "R('incr', table.concat({'total', ARGV[1]}, ':')) R('del', 'all')",
+        "R('incr', ('total:' .. ARGV[1]):lower()) R('del', 'all')",
+        "R('zunionstore', 'total:' .. ARGV[1], 1, KEYS[1], 'WEIGHTS', '1.5') R('del', 'all')",
+        "R('georadius', KEYS[1], 0, 0, 1, 'km', 'STORE', 'total:' .. ARGV[1]) R('del', 'all')",
+        "R('json.set', 'total:' .. ARGV[1], '$', 'text:' .. ARGV[2]) R('del', 'all')",
     ] {
         assert_eq!(reach(script), ScriptReach::Database(named()), "{script}");
     }
@@ -155,6 +159,9 @@ fn no_script_exhausts_the_stack_or_the_time() {
         ("return ", "function() return ", "1"),
         ("return R('get', ARGV", "[1]", ")"),
         ("return R('get', ARGV[1]", "..1", ")"),
+        ("local ", "a,", "a = unpack(KEYS)"),
+        ("local a ", "a,", "a = unpack(KEYS)"),
+        ("return function(", "a,", "a) end"),
         ("local t = {} ", "t = {t, f = function(a) return t.f(t, a) end} ", "R('get', t[1])"),
     ] {
         let script = [start, &repeated.repeat(60_000 / repeated.len()), end].concat();

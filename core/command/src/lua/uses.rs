@@ -57,11 +57,14 @@ impl Doubt {
     }
 }
 
+/// A command as a reason names it, and its line.
+type Place = (String, usize);
+
 /// What the analysis has found so far.
 pub(super) struct KeyUses<'a> {
     commands: &'a CommandTable,
     /// The origins of undeclared keys, each with the first command and line that uses it.
-    undeclared: BTreeMap<Origin, (&'a str, usize)>,
+    undeclared: BTreeMap<Origin, Place>,
     /// Each with its first line.
     doubts: BTreeMap<Doubt, usize>,
 }
@@ -95,9 +98,39 @@ impl<'a> KeyUses<'a> {
         }
         // Otherwise the names come from a table with other values, and so would the keys: they would only mislead.
         let has_only_commands = known.len() == names.origins().len();
+        let is_of_module = known.is_empty()
+            && names.origins().all(|name| name.text().is_some_and(|text| text.contains(&b'.')));
         for command in known {
-            if !has_only_commands || self.add_keys(command, arguments, line).is_none() {
+            if !has_only_commands {
                 self.doubt_command(command.name().as_bytes(), line);
+            } else if self.add_keys(command, arguments, line).is_none() {
+                self.doubt_command(command.name().as_bytes(), line);
+                self.add_likely_keys(
+                    &arguments.any_from(1),
+                    &(command.name().to_uppercase(), line),
+                );
+            }
+        }
+        // Most commands of modules begin with their key.
+        if is_of_module {
+            self.add_likely_keys(&arguments.get(1), &("a module".to_owned(), line));
+        }
+    }
+
+    /// Adds the arguments that look like keys, for a command such as ZUNIONSTORE. They can contradict a hash tag.
+    fn add_likely_keys(&mut self, arguments: &Value, place: &Place) {
+        for origin in arguments.origins() {
+            let begins_with_name = |text: &[u8]| {
+                text.first().is_some_and(|first| first.is_ascii_alphabetic() || *first == b'{')
+            };
+            let is_likely = match origin {
+                // Other literal texts are options.
+                Origin::Literal(text) => begins_with_name(text) && text.contains(&b':'),
+                Origin::Prefixed(text) | Origin::PrefixedKey(text) => begins_with_name(text),
+                _ => false,
+            };
+            if is_likely {
+                self.undeclared.entry(origin.clone()).or_insert_with(|| place.clone());
             }
         }
     }
@@ -112,26 +145,26 @@ impl<'a> KeyUses<'a> {
     }
 
     /// `None`: the keys of the command have no fixed positions.
-    fn add_keys(&mut self, command: &'a Command, arguments: &Values, line: usize) -> Option<()> {
+    fn add_keys(&mut self, command: &Command, arguments: &Values, line: usize) -> Option<()> {
         if WITHOUT_KEYS.contains(&command.name()) {
             return Some(());
         }
         for index in 1..arguments.first.len().max(1) + KEY_DISTANCE_MAX {
             if command.may_have_key_at(index)? {
-                self.add_key(&arguments.get(index), (command.name(), line));
+                self.add_key(&arguments.get(index), &(command.name().to_uppercase(), line));
             }
         }
         Some(())
     }
 
-    fn add_key(&mut self, key: &Value, place: (&'a str, usize)) {
+    fn add_key(&mut self, key: &Value, place: &Place) {
         for origin in key.origins() {
             let origin = match origin {
                 Origin::FirstKey | Origin::DeclaredKey => continue,
                 Origin::Table(_) | Origin::Function(_) | Origin::Builtin(_) => Origin::Computed,
                 other => other.clone(),
             };
-            self.undeclared.entry(origin).or_insert(place);
+            self.undeclared.entry(origin).or_insert_with(|| place.clone());
         }
     }
 
@@ -167,6 +200,9 @@ impl<'a> KeyUses<'a> {
                 .undeclared
                 .keys()
                 .any(|origin| !matches!(origin, Origin::Computed | Origin::OwnHashTag)),
+            extends_first_key: self.undeclared.keys().any(|origin| {
+                origin.contains_declared_key() && *origin != Origin::DeclaredKeyAndMore
+            }),
             takes_keys_from_arguments: has(Origin::Argument),
         };
         ScriptAnalysis { reach, findings }
@@ -186,8 +222,8 @@ impl<'a> KeyUses<'a> {
 
     /// Names the use that reaches furthest, and the first literal text.
     fn summary(&self) -> String {
-        let described = |(origin, (command, line)): (&Origin, &(&str, usize))| {
-            format!("gives {} {} (line {line})", command.to_uppercase(), key_in_words(origin))
+        let described = |(origin, (command, line)): (&Origin, &Place)| {
+            format!("gives {command} {} (line {line})", key_in_words(origin))
         };
         let doubt = self.doubts.iter().next().map(|(doubt, line)| doubt.text(*line));
         let open = self.undeclared.iter().find(|(origin, _)| may_be_any_key(origin));

@@ -141,7 +141,9 @@ impl Value {
 
     /// Adds an origin. Returns whether it is new.
     pub(super) fn insert(&mut self, origin: Origin) -> bool {
-        let is_full = || self.0.iter().filter_map(Origin::text).count() >= TEXTS_MAX;
+        // The origins with a text follow each other in the order of the variants.
+        let is_full =
+            || self.0.range(Origin::Literal(Vec::new())..Origin::OwnHashTag).count() >= TEXTS_MAX;
         if origin.text().is_some() && !self.0.contains(&origin) && is_full() {
             return self.0.insert(Origin::Computed);
         }

@@ -75,7 +75,7 @@ impl KeyUsage {
         let mut appending = Vec::new();
         let mut is_any_open = false;
         for (name, script) in self.doubted_scripts() {
-            let lacks_text = script.reach == ScriptReach::Unknown && is_digest(name);
+            let lacks_text = script.lacks_text(name);
             for place in script.all_places() {
                 // Without the text, nothing shows whether the hash tags can be trusted.
                 let has_untrusted_tag =
@@ -108,9 +108,13 @@ impl KeyUsage {
              declared ones",
         );
         needs.assume(appending, "append no value with braces to the name of a key");
-        for name in self.scripts.keys().filter(|name| self.vouches.has(name)) {
-            needs.assumed.insert(format!("an operator vouches for the script {name}"));
-        }
+        let lacking = self.scripts.iter().filter(|(name, script)| script.lacks_text(name));
+        needs.assume(
+            lacking.map(|(name, _)| name).collect(),
+            "are sent again by their clients after NOSCRIPT: no proxy has their texts, so a new \
+             server lacks them",
+        );
+        needs.assume_vouches(self.scripts.keys().filter(|name| self.vouches.has(name)));
         if is_any_open {
             needs.assume_spread(placement);
         }
@@ -136,20 +140,27 @@ impl KeyUsage {
 }
 
 impl ScriptUse {
+    /// Functions have no text that a proxy could get.
+    fn lacks_text(&self, name: &str) -> bool {
+        self.reach == ScriptReach::Unknown && is_digest(name)
+    }
+
     /// Versions before 0.4 record no places, but one key.
     fn all_places(&self) -> Vec<ScriptPlace> {
         if !self.places.is_empty() {
             return self.places.clone();
         }
-        vec![ScriptPlace { database: 0, key: self.key.clone().into_bytes(), is_for_cluster: false }]
+        let key = self.key.clone().into_bytes();
+        vec![ScriptPlace { database: 0, key, is_for_cluster: false, passes_tag: false }]
     }
 
     /// Whether the rules give all calls at a place what the text shows that they need.
     #[must_use]
     pub fn is_covered_at(&self, place: &ScriptPlace, placement: &Placement) -> bool {
+        let script = self.by_its_text();
         let is_met = |presets: &[&'static Preset]| {
-            let need = self.need_at(place, presets, placement);
-            !self.links_of("", place, need).iter().any(|link| link.is_apart(placement))
+            let need = script.need_at(place, presets, placement);
+            !script.links_of("", place, need).iter().any(|link| link.is_apart(placement))
         };
         // One script does not show whether the advice would recognize its framework.
         !self.findings.builds_keys || is_met(&PRESETS.each_ref()) || is_met(&[])
@@ -158,7 +169,8 @@ impl ScriptUse {
     /// Whether it only appends to the first key of this place, and all keys that begin like that have one slot.
     #[must_use]
     pub fn stays_with_key(&self, place: &ScriptPlace, placement: &Placement) -> bool {
-        let only_appends = matches!(self.reach, ScriptReach::Prefixes(_))
+        let only_appends = (self.has_tagged_values
+            || matches!(self.reach, ScriptReach::Prefixes(_)))
             && self.reach.texts().iter().all(|text| *text == KeyText::AfterFirstKey);
         only_appends && placement.of(place.database).slot_of_beginning(&place.key).is_some()
     }
@@ -169,7 +181,7 @@ impl ScriptUse {
         frameworks: &[&'static Preset],
         placement: &Placement,
     ) -> Need {
-        if place.is_for_cluster && !self.has_strayed && !self.leaves_slot_of(&place.key) {
+        if place.is_for_cluster && !self.has_strayed && !self.leaves_slot_of(place.keys()) {
             return Need::Nothing;
         }
         // The next call may have any other hash tag, which no namespace covers.
@@ -266,6 +278,15 @@ impl ScriptNeeds {
         scripts.dedup();
         if let Some(name) = scripts.first() {
             self.assumed.insert(format!("{} scripts, such as {name}, {text}", scripts.len()));
+        }
+    }
+
+    /// They share one line, because a verdict only has room for some.
+    fn assume_vouches<'n>(&mut self, scripts: impl Iterator<Item = &'n String>) {
+        let names: Vec<&str> = scripts.map(String::as_str).collect();
+        if !names.is_empty() {
+            let list = names.join(", and for ");
+            self.assumed.insert(format!("an operator vouches for the script {list}"));
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Pure. Bounds: [`NAMESPACES_MAX`] places for each database and each kind of call, and [`PLACES_MAX`] in all.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
@@ -88,6 +89,8 @@ pub struct TextFindings {
     pub before_keys: Vec<Vec<u8>>,
     /// The text shows an undeclared key. Otherwise it only fails to prove that there is none.
     pub builds_keys: bool,
+    /// A key is made of a declared key and more, so it only has the same slot if that has a hash tag.
+    pub extends_first_key: bool,
     /// An argument supplies the whole name of a key.
     pub takes_keys_from_arguments: bool,
 }
@@ -129,6 +132,9 @@ pub struct ScriptPlace {
     /// Empty: they have any key, or none.
     pub(super) key: Vec<u8>,
     pub(super) is_for_cluster: bool,
+    /// See [`DeclaredKeys::with_arguments`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) passes_tag: bool,
 }
 
 /// The declared keys of a call.
@@ -138,6 +144,7 @@ pub struct DeclaredKeys<'k> {
     first: &'k [u8],
     /// They hash the same bytes, at least one through a hash tag (INVARIANT J-3).
     is_for_cluster: bool,
+    passes_tag: bool,
 }
 
 impl<'k> DeclaredKeys<'k> {
@@ -150,7 +157,16 @@ impl<'k> DeclaredKeys<'k> {
             has_tag |= key.len() > tag.len();
             hashed_without_rules(key) == tag
         });
-        Self { database, first, is_for_cluster: are_together && has_tag }
+        Self { database, first, is_for_cluster: are_together && has_tag, passes_tag: false }
+    }
+
+    /// Notes whether an argument has the hash tag of these keys. A script that appends values to a prefix is then taken to keep it.
+    #[must_use]
+    pub fn with_arguments<'v>(self, arguments: impl Iterator<Item = &'v [u8]>) -> Self {
+        let tag = hashed_without_rules(self.first);
+        let mut short = arguments.filter(|argument| argument.len() <= VALUE_BYTES_MAX);
+        let has_tag = |argument| KeySpace::Codis.hash_tag(argument) == Some(tag);
+        Self { passes_tag: self.is_for_cluster && short.any(has_tag), ..self }
     }
 }
 
@@ -162,7 +178,14 @@ impl ScriptPlace {
             database: call.database,
             key: halves(call.first, KEY_BYTES_MAX).0.to_vec(),
             is_for_cluster: call.is_for_cluster,
+            passes_tag: call.passes_tag,
         }
+    }
+
+    /// Those of a call for which it stands.
+    pub(super) fn keys(&self) -> DeclaredKeys<'_> {
+        let Self { database, ref key, is_for_cluster, passes_tag } = *self;
+        DeclaredKeys { database, first: key, is_for_cluster, passes_tag }
     }
 
     /// Whether it also stands for this call.
@@ -176,6 +199,7 @@ impl ScriptPlace {
         self.database == ALL_DATABASES
             || (self.database == call.database
                 && self.is_for_cluster == call.is_for_cluster
+                && (call.passes_tag || !self.passes_tag)
                 && (self.is_for_cluster || self.key.is_empty() || is_alike()))
     }
 }
@@ -187,24 +211,37 @@ impl ScriptUse {
         self.findings = analysis.findings;
     }
 
-    /// Whether the text names a key that lacks the hash tag of this declared key (INVARIANT J-3).
-    pub(super) fn leaves_slot_of(&self, key: &[u8]) -> bool {
+    /// Whether it may append values to a literal text, so that the arguments of a call matter.
+    #[must_use]
+    pub fn may_append_to_text(&self) -> bool {
+        let is_beginning = |text: &KeyText| matches!(text, KeyText::Beginning(_));
+        self.reach == ScriptReach::Unknown || self.reach.texts().iter().any(is_beginning)
+    }
+
+    /// Whether the text names a key that lacks the hash tag of these declared keys (INVARIANT J-3).
+    pub(super) fn leaves_slot_of(&self, keys: DeclaredKeys<'_>) -> bool {
+        let hashed = hashed_without_rules(keys.first);
         let leaves = |text: &KeyText| match text {
             KeyText::AfterFirstKey => false,
-            KeyText::Whole(name) => hashed_without_rules(name) != hashed_without_rules(key),
+            KeyText::Whole(name) => hashed_without_rules(name) != hashed,
             KeyText::Beginning(text) if self.findings.before_keys.contains(text) => false,
-            KeyText::Beginning(text) => {
-                KeySpace::Codis.hash_tag(text) != Some(hashed_without_rules(key))
-            }
+            KeyText::Beginning(text) => match KeySpace::Codis.hash_tag(text) {
+                Some(own_tag) => own_tag != hashed,
+                None => !keys.passes_tag,
+            },
         };
-        matches!(self.reach, ScriptReach::Server(_)) || self.reach.texts().iter().any(leaves)
+        // In `user:7` and `{user:7}:log`, only the second key has the tag.
+        let is_first_untagged = hashed.len() == keys.first.len();
+        matches!(self.reach, ScriptReach::Server(_))
+            || (is_first_untagged && self.findings.extends_first_key)
+            || self.reach.texts().iter().any(leaves)
     }
 
     /// The keys of a call, which only counts as one for a cluster if the text agrees with their hash tag.
     #[must_use]
     pub fn call_with<'k>(&self, keys: DeclaredKeys<'k>) -> DeclaredKeys<'k> {
-        let is_for_cluster = keys.is_for_cluster && !self.leaves_slot_of(keys.first);
-        DeclaredKeys { is_for_cluster, ..keys }
+        let is_for_cluster = keys.is_for_cluster && !self.leaves_slot_of(keys);
+        DeclaredKeys { is_for_cluster, passes_tag: keys.passes_tag && is_for_cluster, ..keys }
     }
 
     /// Whether a call would change the record.
@@ -220,7 +257,7 @@ impl ScriptUse {
             return;
         }
         let call = self.call_with(keys);
-        let DeclaredKeys { mut database, first, mut is_for_cluster } = call;
+        let DeclaredKeys { mut database, first, mut is_for_cluster, passes_tag } = call;
         let others =
             self.places.iter().filter(|it| it.database == database && !it.is_for_cluster).count();
         let mut key = if others < NAMESPACES_MAX || is_for_cluster {
@@ -231,7 +268,7 @@ impl ScriptUse {
         if self.places.len() + 1 >= PLACES_MAX {
             (database, key, is_for_cluster) = (ALL_DATABASES, b"", false);
         }
-        self.places.push(ScriptPlace { database, key: key.to_vec(), is_for_cluster });
+        self.places.push(ScriptPlace { database, key: key.to_vec(), is_for_cluster, passes_tag });
     }
 
     /// Records the arguments of a call. One with a hash tag could take a key out of its namespace.
@@ -241,6 +278,16 @@ impl ScriptUse {
         if self.reach.appends_values() && values.any(has_tag) {
             self.reach = ScriptReach::Database(self.reach.texts().to_vec());
             self.has_tagged_values = true;
+        }
+    }
+
+    /// What its text alone shows. A value with braces may be one that it appends to a key, but is usually a JSON text.
+    pub(super) fn by_its_text(&self) -> Cow<'_, Self> {
+        match &self.reach {
+            ScriptReach::Database(texts) if self.has_tagged_values => {
+                Cow::Owned(Self { reach: ScriptReach::Prefixes(texts.clone()), ..self.clone() })
+            }
+            _ => Cow::Borrowed(self),
         }
     }
 
@@ -254,8 +301,8 @@ impl ScriptUse {
         if self.findings.summary.is_empty() {
             self.findings = other.findings;
         }
-        for ScriptPlace { database, key, is_for_cluster } in other.places {
-            self.note(DeclaredKeys { database, first: &key, is_for_cluster });
+        for place in &other.places {
+            self.note(place.keys());
         }
     }
 }

@@ -21,7 +21,7 @@ const FIRST_KEYS: [&str; 8] = [
 ];
 
 /// The key of the rare branch, as the script computes it and as a client reads it. `^` stands for the first key.
-const RARE_KEYS: [(&str, &str); 11] = [
+const RARE_KEYS: [(&str, &str); 13] = [
     ("KEYS[1]", "^"),
     ("first(unpack(KEYS))", "^"),
     ("KEYS[1] .. ':log'", "^:log"),
@@ -30,6 +30,8 @@ const RARE_KEYS: [(&str, &str); 11] = [
     ("'banned:' .. ARGV[1]", "banned:#"),
     ("first('total:') .. ARGV[1]", "total:#"),
     ("string.format('seen:%s', ARGV[1])", "seen:#"),
+    ("string.format('day:%s:%02d', ARGV[1], 7)", "day:#:07"),
+    ("('name:' .. ARGV[1]):lower()", "name:#"),
     ("table.concat({'mute', ARGV[1]}, ':')", "mute:#"),
     ("'{jobs}:done:' .. ARGV[1]", "{jobs}:done:#"),
     ("ARGV[2]", "other:#"),
@@ -125,6 +127,11 @@ fn check_application(seed: u64) {
         assert!(is_ready, "{text}");
     }
 
+    if text.contains("are sent again by their clients after NOSCRIPT") {
+        for script in &scripts {
+            servers[1].client().command(&["SCRIPT", "LOAD", &script.text]);
+        }
+    }
     // Without `--yes`, this needs the verdict `ready`.
     printed(&[proxy], &format!("slots move --slots 0-511 --to {} --wait", servers[1].addr()));
     for (number, script) in (1..).zip(&scripts) {

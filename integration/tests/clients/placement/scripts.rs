@@ -88,6 +88,36 @@ fn a_strict_proxy_refuses_such_a_call_until_a_rule_or_an_operator_covers_it() {
 }
 
 #[test]
+fn a_strict_proxy_accepts_values_that_have_the_hash_tag_or_other_braces() {
+    let (_dir, _servers, [proxy]) = start("cross_slot = 'strict'\nplacement = ['@join:doc:*']");
+    let mut client = proxy.client();
+    let prefixed = "EVAL return(redis.call('incr','b_'..ARGV[1]..'_running')) 1 b_{lima}_settings";
+    check(&mut client, &format!("{prefixed} {{lima}}"), ":1");
+    for payload in ["plain", "{\"a\":1}", "plain"] {
+        let store = "EVAL return(redis.call('set',KEYS[1]..':'..ARGV[1],ARGV[2])) 1 doc:1 body";
+        check(&mut client, &format!("{store} {payload}"), "+OK");
+    }
+    assert_eq!(problem(&proxy), None);
+    check(&mut client, &format!("{prefixed} lima"), "-CROSSSLOT");
+    check(&mut client, &format!("EVAL {APPEND} 2 user:7 {{user:7}}:log"), "-CROSSSLOT");
+}
+
+#[test]
+fn a_strict_proxy_still_refuses_a_digest_after_its_restart() {
+    let servers = [(); 2].map(|()| RedisServer::options().redis7().start());
+    let home = tempfile::tempdir().unwrap();
+    let options = KeywayProxy::options().over(&servers).state_dir(home.path());
+    let options = options.config("cross_slot = 'strict'");
+    let mut old = options.clone().start();
+    let call = format!("EVALSHA {} 1 reports:eu", load(&mut old.client(), APPEND));
+    check(&mut old.client(), &call, "-CROSSSLOT");
+    old.terminate();
+    let new = options.start();
+    check(&mut new.client(), &call, "-CROSSSLOT");
+    assert!(problem(&new).is_some());
+}
+
+#[test]
 fn a_script_without_its_text_gets_no_rule_and_its_client_keeps_working() {
     let server = RedisServer::options().redis7().start();
     let kept = KeptProxy::start(KeywayProxy::options(), &server);
