@@ -12,6 +12,7 @@
 
 mod certificates;
 mod client;
+mod ipv6_names;
 mod server;
 mod stream;
 
@@ -21,6 +22,7 @@ use config::{ClientCertificates, TlsSettings};
 
 pub use self::certificates::Validity;
 pub use self::client::TlsClient;
+pub use self::ipv6_names::stand_in_name;
 pub use self::server::TlsServer;
 pub(crate) use self::stream::TlsStream;
 pub use self::stream::{PlainText, is_handshake};

@@ -7,14 +7,16 @@
 //! Bounds: the timeout of a request covers name lookup, connection and the whole response; a response
 //! has at most [`RESPONSE_BYTES_MAX`] bytes.
 
+use std::net::SocketAddrV6;
 use std::time::Duration;
 
 pub use awc::ClientRequest;
 use awc::error::{ConnectError, SendRequestError};
 pub use awc::http::Method;
+use awc::http::header::HOST;
 use awc::{Client, Connector};
 use bytes::Bytes;
-use net::tls::{Tls, TlsClient};
+use net::tls::{Tls, TlsClient, stand_in_name};
 use thiserror::Error;
 use tokio::time::timeout;
 
@@ -88,8 +90,20 @@ impl HttpClient {
     /// A request for [`send`].
     #[must_use]
     pub fn request(&self, method: Method, url: &str) -> ClientRequest {
-        self.0.request(method, url)
+        let Some((addr, path)) = tls_over_ipv6(url) else { return self.0.request(method, url) };
+        let stand_in = format!("https://{}:{}{path}", stand_in_name(*addr.ip()), addr.port());
+        self.0
+            .request(method, stand_in)
+            .address(addr.into())
+            .insert_header((HOST, addr.to_string()))
     }
+}
+
+/// The address and the path of a URL such as `https://[::1]:18080/metrics`.
+fn tls_over_ipv6(url: &str) -> Option<(SocketAddrV6, &str)> {
+    let rest = url.strip_prefix("https://")?;
+    let (addr, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    Some((addr.parse().ok()?, path))
 }
 
 /// The URL of a path on a proxy or a dashboard.

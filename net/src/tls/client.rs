@@ -19,6 +19,7 @@ use tokio::net::TcpStream;
 use super::certificates::{
     Identity, Trust, Validity, has_names, provider, validity, verify_signatures, with_versions,
 };
+use super::ipv6_names::real_name;
 use super::stream::TlsStream;
 use crate::socket::Socket;
 use crate::watched::{Watched, WatchedFiles};
@@ -174,6 +175,7 @@ impl ServerCertVerifier for TlsClient {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        let name = &real_name(name);
         let is_own =
             || self.identity.as_ref().is_some_and(|own| own.get().key.cert.first() == Some(cert));
         match self.accepted {

@@ -255,7 +255,9 @@ fn endpoint(addr: &str, timeouts: Timeouts) -> Result<Endpoint, Status> {
     let invalid = |_| Status::invalid_argument(format!("`{addr}` is not `host:port`"));
     let mut endpoint = Endpoint::from_shared(url).map_err(invalid)?;
     if has_tls {
-        let mut config = ClientTlsConfig::new().timeout(timeouts.connect);
+        // The library would take the brackets of an IPv6 address for a part of the name.
+        let host = endpoint.uri().host().unwrap_or_default().trim_matches(['[', ']']);
+        let mut config = ClientTlsConfig::new().timeout(timeouts.connect).domain_name(host);
         if let Some((cert, key)) = tls.identity_pem() {
             config = config.identity(Identity::from_pem(cert, key));
         }
