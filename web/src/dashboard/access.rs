@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use actix_web::body::{BoxBody, MessageBody};
 use actix_web::dev::{ServiceRequest, ServiceResponse};
-use actix_web::http::header::{HeaderName, WWW_AUTHENTICATE};
+use actix_web::http::header::{AUTHORIZATION, HeaderName, WWW_AUTHENTICATE};
 use actix_web::http::{Method, StatusCode};
 use actix_web::middleware::Next;
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse, web};
@@ -55,12 +55,11 @@ pub(super) async fn check(
     let admin = request.app_data::<web::Data<DashboardAdmin>>().cloned();
     if let Some(admin) = admin.filter(|admin| !is_open(request.request(), admin)) {
         let Some(user) = signed_in(request.request(), &admin).await else {
-            log_refusal(
-                request.request(),
-                &admin.log,
-                "sign-in",
-                &Refusal::new("wrong user or password"),
-            );
+            // Browsers and `keyway admin` first ask without a login. That is no attempt to sign in.
+            if request.headers().contains_key(AUTHORIZATION) {
+                let refusal = Refusal::new("wrong user or password");
+                log_refusal(request.request(), &admin.log, "sign-in", &refusal);
+            }
             let text = match may_guess(request.request()) {
                 true => "401 sign in with the name and the password of a user\n".to_owned(),
                 false => format!("401 {THROTTLED_TEXT}\n"),
