@@ -130,4 +130,5 @@ class Recovery(Case):
         queues = [self.connect().lrange(queue, 0, -1) for queue in QUEUES]
         self.assertEqual([jobs[:2] for jobs in queues], [[b"first", b"second"]] * len(QUEUES))
         self.assertEqual(sum(len(jobs) - 2 for jobs in queues), sum(worker.confirmed for worker in workers))
-        self.assertEqual(self.status()["problems"], [])
+        self.assertEqual(json.loads(self.machines.ssh(HOSTS[2], "sudo keyway admin --json status"))["problems"], [])
+        self.assertNotIn("wrong user or password", self.machines.ssh(HOSTS[0], "journalctl --unit keyway-serve"))

@@ -2,7 +2,8 @@
 //!
 //! A file that does not load is an error, because the default addresses may be those of another product.
 
-use std::path::Path;
+use std::fs::File;
+use std::path::{Path, PathBuf};
 
 use config::{AnySettings, Config, DashboardConfig, TlsSettings};
 use dashboard::Logins;
@@ -14,6 +15,10 @@ use crate::commands::product::keys::access;
 use crate::process::output::Failure;
 use crate::process::security::use_as_client;
 
+/// The installation of a folder of `keyway setup` writes these.
+const SITE_CHECKSUMS: &str = "/etc/keyway/installed.sha256";
+const SITE_SETTINGS: &str = "/etc/keyway/keyway.toml";
+
 /// Also sets up TLS. Returns the settings of the file's proxy, and the logins for commands that reach the servers.
 pub(super) async fn apply(args: &mut AdminArgs) -> Result<(Option<Config>, Logins), Failure> {
     for (secret, variable) in [
@@ -22,6 +27,9 @@ pub(super) async fn apply(args: &mut AdminArgs) -> Result<(Option<Config>, Login
         (&mut args.product_auth, "KEYWAY_PRODUCT_AUTH_FILE"),
     ] {
         *secret = settings::given_or_from_file(secret.as_deref(), variable)?;
+    }
+    if args.config.is_none() && args.proxy.is_empty() && args.dashboard.is_empty() {
+        args.config = settings_of_site_machine();
     }
     let is_for_product = matches!(args.command, AdminCommand::Product(_));
     let names_dashboard = !args.dashboard.is_empty();
@@ -78,6 +86,12 @@ pub(super) async fn apply(args: &mut AdminArgs) -> Result<(Option<Config>, Login
         check_product(&addr, &name).await?;
     }
     Ok((config.filter(|_| !args.skips_proxy), servers))
+}
+
+/// On a machine of `keyway setup`, nothing answers at the default addresses. Root can read the settings with the right ones.
+fn settings_of_site_machine() -> Option<PathBuf> {
+    let is_installed = Path::new(SITE_CHECKSUMS).exists();
+    (is_installed && File::open(SITE_SETTINGS).is_ok()).then(|| SITE_SETTINGS.into())
 }
 
 /// The address from a file that will get a command for a product, and the name that the file gives this product.
