@@ -85,6 +85,10 @@ impl Cli {
     /// The arguments. For commands that a proxy and a dashboard both execute, a flag overrides a variable.
     pub(crate) fn read(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut cli = Self::from_arg_matches(matches)?;
+        if let (Some(Command::Setup(args)), Some((_, setup))) = (&cli.command, matches.subcommand())
+        {
+            args.check_words(setup)?;
+        }
         if let (Some(Command::Admin(args)), Some((_, admin))) =
             (&mut cli.command, matches.subcommand())
         {

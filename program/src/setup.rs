@@ -12,6 +12,7 @@
 //! | `files.rs`        | all files of a site, from `templates/`                         |
 //! | `directory.rs`    | reads the site, and writes the files                           |
 //! | `edits.rs`        | keeps edited settings, also for a new machine                  |
+//! | `settings_text.rs` | reads a settings file as its program does                     |
 //! | `steps.rs`        | the commands that the operator runs afterwards                 |
 
 mod certificates;
@@ -20,6 +21,7 @@ mod edits;
 mod files;
 mod host;
 mod restic;
+mod settings_text;
 mod site;
 mod steps;
 #[cfg(test)]

@@ -17,6 +17,7 @@ mod generations;
 mod guards;
 mod ha;
 mod import;
+mod ipv6;
 mod joining;
 mod leaders;
 mod limits;

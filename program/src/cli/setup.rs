@@ -2,8 +2,10 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args};
 
+use super::settings::usage_error_of;
 use super::values;
 use crate::setup::{Fsync, Host, Program};
 
@@ -37,18 +39,25 @@ pub(crate) struct SetupArgs {
     pub(crate) cache: bool,
     /// When the servers write to their disks. With `always`, a power failure of all machines loses no
     /// acknowledged write, and writes are slower [default: everysec]
-    #[arg(long, value_name = "WHEN")]
+    #[arg(long, value_name = "WHEN", ignore_case = true)]
     pub(crate) fsync: Option<Fsync>,
     /// A file with the variables of restic, such as `RESTIC_REPOSITORY=s3:URL`. Each backup is then copied there
     #[arg(long, value_name = "FILE")]
     pub(crate) restic: Option<PathBuf>,
     /// The program of the servers [default: redis]
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", ignore_case = true)]
     pub(crate) server: Option<Program>,
     /// The address or name to which applications connect; can be repeated [default: 127.0.0.1, for an
     /// HAProxy on each machine of the application]
     #[arg(long, value_name = "HOST")]
     pub(crate) balancer: Vec<Host>,
+    /// The password that the applications have today, for a new site; prefer the variable. Empty: they have none [default: a random one]
+    #[arg(long, value_name = "PASSWORD")]
+    #[arg(env = "KEYWAY_SETUP_CLIENT_PASSWORD", hide_env_values = true)]
+    pub(crate) client_password: Option<String>,
+    /// Applications connect without TLS, as they do today. For a new site; all other connections keep TLS
+    #[arg(long)]
+    pub(crate) no_client_tls: bool,
     /// The name of the product [default: keyway]
     #[arg(long)]
     pub(crate) name: Option<String>,
@@ -61,4 +70,71 @@ pub(crate) struct SetupArgs {
     /// Also replace files that you have edited; they are kept as FILE.edited
     #[arg(long)]
     pub(crate) yes: bool,
+}
+
+/// Words that would follow a switch such as `--cache` if it took a value.
+const SWITCH_VALUES: [&str; 6] = ["yes", "no", "true", "false", "on", "off"];
+
+/// Options that can be repeated, and so seem to take a list.
+const REPEATED_OPTIONS: [&str; 2] = ["balancer", "existing"];
+
+/// So many hosts in a row are the machines of a new site, wherever they stand.
+const MACHINES_MIN: usize = 3;
+
+impl SetupArgs {
+    /// Refuses a word that would become a machine or the directory, although it was probably meant as something else.
+    pub(super) fn check_words(&self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        let doubt = self
+            .value_of_switch()
+            .or_else(|| self.second_value_of_option(matches))
+            .or_else(|| self.machine_as_directory());
+        doubt.map_or(Ok(()), |text| Err(usage_error_of("setup", &text)))
+    }
+
+    fn value_of_switch(&self) -> Option<String> {
+        let word = self.hosts.iter().find(|host| SWITCH_VALUES.contains(&host.as_str()))?;
+        Some(format!(
+            "`{word}` would become a machine: a switch such as --cache takes no value, so give it \
+             alone or leave it out"
+        ))
+    }
+
+    fn second_value_of_option(&self, matches: &ArgMatches) -> Option<String> {
+        let positions: Vec<usize> = matches.indices_of("hosts")?.collect();
+        for option in REPEATED_OPTIONS {
+            if matches.value_source(option) != Some(ValueSource::CommandLine) {
+                continue;
+            }
+            for value in matches.indices_of(option).into_iter().flatten() {
+                let following = (value + 1..).take_while(|next| positions.contains(next)).count();
+                if (1..MACHINES_MIN).contains(&following) {
+                    let place = positions.iter().position(|position| *position == value + 1)?;
+                    return Some(format!(
+                        "`{}` would become a machine: repeat --{option} for each value, or name \
+                         the machines before the options",
+                        self.hosts.get(place)?
+                    ));
+                }
+            }
+        }
+        None
+    }
+
+    /// Finds `r1` in `keyway setup r1 r2 r3 r4`.
+    fn machine_as_directory(&self) -> Option<String> {
+        let name = self.dir.to_str()?;
+        let without_digits = |text: &str| text.replace(|letter: char| letter.is_ascii_digit(), "");
+        let domain_of = |text: &str| text.split_once('.').map(|(_, domain)| domain.to_owned());
+        let is_alike = |host: &Host| {
+            without_digits(host.as_str()) == without_digits(name)
+                || domain_of(name).is_some_and(|domain| domain_of(host.as_str()) == Some(domain))
+        };
+        let is_machine = name.parse::<Host>().is_ok() && self.hosts.iter().any(is_alike);
+        (is_machine && !self.dir.exists()).then(|| {
+            format!(
+                "the first argument is the directory for the files, but `{name}` looks like a \
+                 machine. If it is the directory, write `./{name}`"
+            )
+        })
+    }
 }

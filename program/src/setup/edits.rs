@@ -1,46 +1,65 @@
 //! Keeps the settings that the operator has changed, such as passwords and compression: a new machine gets those of all others, and
 //! a file that is written again gets its own.
+//!
+//! The changes of `setup` are made in the text of the operator, so the order of its lines and its comments stay.
+
+use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 
+use super::Host;
 use super::directory::Directory;
 use super::files::{self, Files};
+use super::settings_text::{SettingsText, Syntax};
 use super::site::Site;
 
-const SETTINGS_FILES: [&str; 3] =
-    ["etc/keyway/keyway.toml", "etc/keyway/server.conf", "etc/keyway/server.env"];
+const SETTINGS_FILES: [(&str, Syntax); 3] = [
+    ("etc/keyway/keyway.toml", Syntax::Toml),
+    ("etc/keyway/server.conf", Syntax::Server),
+    ("etc/keyway/server.env", Syntax::Variables),
+];
 
-/// How a file differs from the one that `setup` has written. Comments do not count.
-#[derive(Default, PartialEq, Eq)]
-struct Edit {
-    removed: Vec<String>,
-    added: Vec<String>,
+/// By name: the new values of a setting, or `None` if it is removed.
+type Changes = BTreeMap<String, Option<Vec<String>>>;
+
+fn changes_between(before: &SettingsText, after: &SettingsText) -> Changes {
+    let before = before.settings();
+    let after = after.settings();
+    let names = before.keys().chain(after.keys());
+    let changed = names.filter(|name| before.get(*name) != after.get(*name));
+    changed.map(|name| (name.clone(), after.get(name).cloned())).collect()
 }
 
-impl Edit {
-    fn of(written: &str, found: &str) -> Self {
-        let only_in = |one: &str, other: &str| {
-            let settings = one.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-            settings
-                .filter(|line| !other.lines().any(|it| it == *line))
-                .map(str::to_owned)
-                .collect()
-        };
-        Self { removed: only_in(written, found), added: only_in(found, written) }
+/// A settings file of an existing machine.
+struct MachineFile {
+    /// As `setup` has last written it.
+    written: SettingsText,
+    /// As the directory has it.
+    found: SettingsText,
+}
+
+impl MachineFile {
+    fn edits(&self) -> Changes {
+        changes_between(&self.written, &self.found)
     }
 
-    /// Whether both add a line for the same setting.
-    fn overlaps(&self, other: &Self) -> bool {
-        let name = |line: &String| line.split([' ', '=']).next().map(str::to_owned);
-        self.added.iter().any(|own| other.added.iter().any(|line| name(line) == name(own)))
+    /// Whether the operator and `setup` give a setting different new values.
+    fn conflicts_with(&self, new: &SettingsText) -> bool {
+        let edits = self.edits();
+        let changes = changes_between(&self.written, new);
+        changes.iter().any(|(name, value)| edits.get(name).is_some_and(|edited| edited != value))
     }
 
-    /// `None`: there is no edit, or it has changed a line that is different now.
-    fn apply(&self, text: &str) -> Option<String> {
-        let fits = self.removed.iter().all(|removed| text.lines().any(|line| line == removed));
-        let kept = text.lines().filter(|line| !self.removed.iter().any(|it| it == line));
-        let lines = kept.chain(self.added.iter().map(String::as_str));
-        (fits && *self != Self::default()).then(|| lines.flat_map(|line| [line, "\n"]).collect())
+    /// The found text, with the settings of `new` that the operator has not edited.
+    fn updated_to(&self, new: &SettingsText) -> Option<String> {
+        let edits = self.edits();
+        let mut text = self.found.clone();
+        for name in changes_between(&self.written, new).keys() {
+            if !edits.contains_key(name) {
+                text = text.with_setting_of(new, name)?;
+            }
+        }
+        Some(text.into_text())
     }
 }
 
@@ -51,30 +70,47 @@ pub(super) fn inherited(
     files: &Files,
     is_confirmed: bool,
 ) -> Result<Files> {
-    let (written, mut inherited) = (files::of(before, directory.absolute()?)?, Files::new());
-    let new_hosts = Vec::from_iter(site.hosts().filter(|host| !before.has(host)));
-    let mut apply = |edit: &Edit, path: String| {
-        let changed = files.get(&path).filter(|text| written.get(&path) != Some(text));
-        inherited.extend(changed.and_then(|text| edit.apply(text)).map(|text| (path, text)));
-    };
-    for name in SETTINGS_FILES {
-        let mut edits = Vec::new();
-        for path in before.hosts().map(|host| format!("{host}/{name}")) {
-            if let Some((written, found)) = written.get(&path).zip(directory.read(&path)?) {
-                let edit = Edit::of(written, &String::from_utf8_lossy(&found));
-                if files.get(&path).is_some_and(|new| !edit.overlaps(&Edit::of(written, new))) {
-                    apply(&edit, path);
-                }
-                edits.push(edit);
+    let written = files::of(before, directory.absolute()?)?;
+    let new_hosts: Vec<&Host> = site.hosts().filter(|host| !before.has(host)).collect();
+    let mut inherited = Files::new();
+    for (name, syntax) in SETTINGS_FILES {
+        let parsed = |all: &Files, path: &str| SettingsText::parse(syntax, all.get(path)?);
+        // `None` stands for a file that its program cannot read.
+        let mut all_edits = Vec::new();
+        let mut model = None;
+        for host in before.hosts() {
+            let path = format!("{host}/{name}");
+            let Some(bytes) = directory.read(&path)? else { continue };
+            let text = String::from_utf8_lossy(&bytes);
+            let versions = parsed(&written, &path).zip(SettingsText::parse(syntax, &text));
+            let file = versions.map(|(written, found)| MachineFile { written, found });
+            all_edits.push(file.as_ref().map(MachineFile::edits));
+
+            let Some((file, new)) = file.zip(parsed(files, &path)) else { continue };
+            let is_edited = written.get(&path).is_some_and(|written| *written != text);
+            if !is_edited || file.conflicts_with(&new) {
+                continue;
             }
+            if files.get(&path) != written.get(&path) {
+                inherited.extend(file.updated_to(&new).map(|text| (path, text)));
+            }
+            model.get_or_insert(file);
         }
-        edits.dedup();
+
+        all_edits.dedup();
+        let are_equal = matches!(all_edits[..], [] | [Some(_)]);
         ensure!(
-            edits.len() <= 1 || new_hosts.is_empty() || is_confirmed,
-            "nothing was changed, because the machines have different edits in {name}. Make them equal, or repeat the command with --yes, and edit the file of the new machine before you install it"
+            are_equal || new_hosts.is_empty() || is_confirmed,
+            "nothing was changed, because the machines have different edits in {name}. Make them \
+             equal, or repeat the command with --yes, and edit the file of the new machine before \
+             you install it"
         );
-        if let [edit] = &edits[..] {
-            new_hosts.iter().for_each(|host| apply(edit, format!("{host}/{name}")));
+        if are_equal && let Some(model) = model.filter(|file| !file.edits().is_empty()) {
+            for host in &new_hosts {
+                let path = format!("{host}/{name}");
+                let text = parsed(files, &path).and_then(|new| model.updated_to(&new));
+                inherited.extend(text.map(|text| (path, text)));
+            }
         }
     }
     Ok(inherited)

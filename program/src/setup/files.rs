@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use anyhow::Result;
 use net::replica_buffer::ReplicaBufferLimit;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::site::{Fsync, Machine, Program, Site};
 use super::{Host, restic};
@@ -50,6 +51,9 @@ const MANY_CLIENTS: &str = "\
 # Each client of a proxy may need a connection of its own, for a blocking command or a transaction.
 maxclients 60000
 ";
+
+const RESERVED_IN_URL: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The folder for the load balancer. No host can have this name.
 pub(super) const BALANCER_FOLDER: &str = "load_balancer";
@@ -105,7 +109,8 @@ pub(super) fn of(site: &Site, root: &str) -> Result<Files> {
         ("SERVER", server.to_owned()),
         ("MEMORY", site.memory.to_string()),
         ("SERVER_PASSWORD", site.server_password.clone()),
-        ("CLIENT_PASSWORD", site.client_password.clone()),
+        ("CLIENT_PASSWORD", toml::Value::from(site.client_password.as_str()).to_string()),
+        ("TLS_FOR_CLIENTS", if site.has_plain_clients { "" } else { "\"clients\", " }.to_owned()),
         ("ADMIN_PASSWORD", site.admin_password.clone()),
         ("DASHBOARDS", joined(|host| format!("{host}:18080"))),
         ("ETCD", list(members(|host| format!("{host}:2379")))),
@@ -154,7 +159,12 @@ fn logins(site: &Site) -> String {
 
 fn client_url(site: &Site) -> String {
     let host = site.balancers.first().map(Host::bracketed).unwrap_or_default();
-    format!("rediss://default:{}@{host}:6379\n", site.client_password)
+    let scheme = if site.has_plain_clients { "redis" } else { "rediss" };
+    if site.client_password.is_empty() {
+        return format!("{scheme}://{host}:6379\n");
+    }
+    let password = utf8_percent_encode(&site.client_password, RESERVED_IN_URL);
+    format!("{scheme}://default:{password}@{host}:6379\n")
 }
 
 fn balancer(site: &Site, values: &Values) -> Result<String> {

@@ -14,6 +14,10 @@ const NAME_BYTES_MAX: usize = 253;
 pub(crate) struct Host(String);
 
 impl Host {
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+
     pub(super) fn ip(&self) -> Option<IpAddr> {
         self.0.parse().ok()
     }
@@ -39,6 +43,8 @@ impl FromStr for Host {
                 false => Ok(Self(ip.to_string())),
             };
         }
+        // Certificates have a name without the dot of the root.
+        let text = text.strip_suffix('.').unwrap_or(text);
         let is_label = |label: &str| {
             label.starts_with(|it: char| it.is_ascii_alphanumeric())
                 && label.chars().all(|it| it.is_ascii_alphanumeric() || it == '-')
@@ -46,10 +52,12 @@ impl FromStr for Host {
         let last = text.rsplit('.').next().unwrap_or_default();
         let is_name =
             text.split('.').all(is_label) && last.contains(|it: char| !it.is_ascii_digit());
-        match is_name && text.len() <= NAME_BYTES_MAX {
-            true => Ok(Self(text.to_ascii_lowercase())),
-            false => Err("give an IP address or a host name, without a user or a port".to_owned()),
+        if !is_name || text.len() > NAME_BYTES_MAX {
+            return Err("give an IP address, or a host name of letters, digits, `-` and `.`, \
+                        without a user or a port"
+                .to_owned());
         }
+        Ok(Self(text.to_ascii_lowercase()))
     }
 }
 

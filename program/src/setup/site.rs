@@ -20,6 +20,7 @@ const MACHINES_MAX: usize = 100;
 const FIRST_PORT: u16 = 6381;
 const MEMORY_DEFAULT: u64 = 1 << 30;
 const MEMORY_MIN: u64 = 16 << 20;
+const PASSWORD_BYTES_MAX: usize = 512;
 
 /// The program of the servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
@@ -59,6 +60,9 @@ pub(super) struct Site {
     pub(super) server_password: String,
     pub(super) client_password: String,
     pub(super) admin_password: String,
+    /// Applications connect without TLS.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_plain_clients: bool,
     /// A member of etcd without data joins the others, and founds no cluster.
     pub(super) has_replaced_member: bool,
     /// The certificate of the authority.
@@ -105,8 +109,9 @@ impl Site {
             balancers: vec!["127.0.0.1".parse().map_err(anyhow::Error::msg)?],
             existing: Vec::new(),
             server_password: password()?,
-            client_password: password()?,
+            client_password: args.client_password.clone().map_or_else(password, Ok)?,
             admin_password: password()?,
+            has_plain_clients: args.no_client_tls,
             has_replaced_member: false,
             authority: String::new(),
             operator: Identity::default(),
@@ -116,6 +121,7 @@ impl Site {
     }
 
     pub(super) fn change(&mut self, args: &SetupArgs) -> Result<()> {
+        self.check_clients(args)?;
         self.change_options(args)?;
         match &args.replace {
             Some(old) => self.replace(old, &args.hosts)?,
@@ -130,6 +136,25 @@ impl Site {
             usize::from(self.replicas) < count,
             "{} replicas need more than {count} machines",
             self.replicas
+        );
+        Ok(())
+    }
+
+    /// The applications of a running site would be locked out by another password, or by the end of TLS.
+    fn check_clients(&self, args: &SetupArgs) -> Result<()> {
+        ensure!(
+            self.client_password.len() <= PASSWORD_BYTES_MAX
+                && !self.client_password.contains(char::is_control),
+            "--client-password may have {PASSWORD_BYTES_MAX} bytes, and no control characters"
+        );
+        ensure!(
+            args.client_password.as_ref().is_none_or(|given| *given == self.client_password),
+            "--client-password is for a new site: the applications of this one have another \
+             password"
+        );
+        ensure!(
+            self.has_plain_clients || !args.no_client_tls,
+            "--no-client-tls is for a new site: the applications of this one use TLS"
         );
         Ok(())
     }

@@ -150,8 +150,12 @@ impl Run<'_> {
             ];
         }
         let existing = site.existing.first().and_then(|url| url.parse::<BackendUrl>().ok());
-        let clients =
-            format!("# They connect to the URL in {dir}/client.url, and trust {dir}/ca.crt.");
+        let trust = if site.has_plain_clients {
+            String::new()
+        } else {
+            format!(", and trust {dir}/ca.crt")
+        };
+        let clients = format!("# They connect to the URL in {dir}/client.url{trust}.");
         let mut steps = match existing {
             Some(old) => vec![
                 (

@@ -2,11 +2,15 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use clap::Parser as _;
 use config::{AnySettings, FailoverMode, ServerFailures};
 use tempfile::TempDir;
 
 use crate::cli::{Cli, Command};
+
+fn read<'w>(words: impl IntoIterator<Item = &'w str>) -> Result<Cli, String> {
+    let matches = crate::cli::program().try_get_matches_from(words);
+    matches.and_then(|matches| Cli::read(&matches)).map_err(|error| error.to_string())
+}
 
 struct Scene(TempDir);
 
@@ -25,7 +29,7 @@ impl Scene {
         let dir = self.path("");
         let words =
             ["keyway", "setup", dir.to_str().unwrap()].into_iter().chain(line.split_whitespace());
-        let cli = Cli::try_parse_from(words).map_err(|error| error.to_string())?;
+        let cli = read(words)?;
         let Some(Command::Setup(args)) = cli.command else { panic!("another command") };
         super::run(&args).map_err(|error| format!("{error:#}"))
     }
@@ -204,9 +208,72 @@ fn different_edits_need_consent_before_a_machine_is_added() {
 
 #[test]
 fn an_added_line_does_not_override_a_new_option_silently() {
-    let (scene, name) = (Scene::new("a b c"), "b/etc/keyway/server.conf");
-    std::fs::write(scene.path(name), scene.read(name) + "maxmemory 3gb\n").unwrap();
-    assert!(scene.run("--memory 2gb").unwrap_err().contains(name));
+    for line in ["maxmemory 3gb", "MAXMEMORY 3gb", "  maxmemory 3gb\r", "maxmemory\t3gb"] {
+        let (scene, name) = (Scene::new("a b c"), "b/etc/keyway/server.conf");
+        std::fs::write(scene.path(name), scene.read(name) + line).unwrap();
+        assert!(scene.run("--memory 2gb").unwrap_err().contains(name), "{line}");
+    }
+}
+
+#[test]
+fn an_edit_means_the_same_in_a_new_file_as_in_the_old_one() {
+    let scene = Scene::new("a b c");
+    for host in ["a", "b", "c"] {
+        let name = format!("{host}/etc/keyway/server.conf");
+        // A later line overrides the first one.
+        let edited = format!("maxmemory-policy allkeys-lru\n# Ours.\nhz 20\n{}", scene.read(&name));
+        std::fs::write(scene.path(&name), edited).unwrap();
+        let name = format!("{host}/etc/keyway/keyway.toml");
+        let spread_out = scene.read(&name).replace(":2379\", ", ":2379\",\n    ");
+        std::fs::write(scene.path(&name), format!("\u{feff}workers=3\r\n{spread_out}")).unwrap();
+    }
+    scene.run("d --replace c --memory 2gb").unwrap();
+    for host in ["a", "d"] {
+        let text = scene.read(&format!("{host}/etc/keyway/server.conf"));
+        let policy = text.lines().rfind(|line| line.starts_with("maxmemory-policy"));
+        assert_eq!(policy, Some("maxmemory-policy noeviction"));
+        for part in ["# Ours.\nhz 20\n", "maxmemory 2147483648\n", &format!("announce-ip {host}\n")]
+        {
+            assert!(text.contains(part), "{text}");
+        }
+        let settings: toml::Table =
+            scene.read(&format!("{host}/etc/keyway/keyway.toml")).parse().unwrap();
+        assert_eq!((&settings["workers"], &settings["host"]), (&3.into(), &host.into()));
+        assert_eq!(settings["etcd"][2].as_str(), Some("d:2379"));
+    }
+}
+
+#[test]
+fn a_word_that_was_not_meant_as_a_machine_is_refused() {
+    for (line, cause) in [
+        ("site a b c --balancer one two", Some("`two` would become a machine: repeat --balancer")),
+        ("site --existing one two", Some("repeat --existing")),
+        ("site a b c --cache no", Some("takes no value")),
+        ("r1 r2 r3 r4", Some("write `./r1`")),
+        ("a.example b.example c.example d.example", Some("looks like a machine")),
+        ("site my_host", Some("letters, digits")),
+        ("./r1 r2 r3 r4", None),
+        ("site --balancer one a b c", None),
+        ("site --cache d --balancer one --balancer two", None),
+        ("site a.example. b.example. c.example. --server Valkey", None),
+    ] {
+        let error = read(["keyway", "setup"].into_iter().chain(line.split(' '))).err();
+        assert_eq!(error.is_some(), cause.is_some(), "{line}: {error:?}");
+        assert!(error.zip(cause).is_none_or(|(error, cause)| error.contains(cause)), "{line}");
+    }
+}
+
+#[test]
+fn applications_can_keep_their_password_and_their_plain_connections() {
+    let options = "--client-password p@ss\"/@NAME@ --no-client-tls";
+    let scene = Scene::new(&format!("a b c {options}"));
+    assert!(scene.changes(options).is_empty());
+    scene.run("d").unwrap();
+    assert_eq!(scene.read("client.url"), "redis://default:p%40ss%22%2F%40NAME%40@127.0.0.1:6379\n");
+    let settings: toml::Table = scene.read("d/etc/keyway/keyway.toml").parse().unwrap();
+    assert_eq!(settings["client_password"].as_str(), Some("p@ss\"/@NAME@"));
+    assert_eq!(settings["tls_for"], vec!["admin", "coordinator"].into());
+    assert!(!scene.read("steps.txt").contains("ca.crt"));
 }
 
 #[test]
@@ -275,6 +342,8 @@ fn a_mistake_changes_nothing() {
         ("d --replace e", "no machine e"),
         ("b --replace a", "has b already"),
         ("--cache", "no cache"),
+        ("--client-password secret", "for a new site"),
+        ("--no-client-tls", "for a new site"),
         ("--name other", "named `keyway`"),
         ("--replicas 1", "2 replicas"),
         ("--replicas 3", "more than 3 machines"),
