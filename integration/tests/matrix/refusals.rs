@@ -161,6 +161,8 @@ fn multi_key_commands_reject_keys_in_different_slots() {
     let table = table();
     let mut single = servers.single.client();
     let mut client = servers.proxy.client();
+    // Without the text of its script, the first EVALSHA would get NOSCRIPT.
+    client.command(&["SCRIPT", "LOAD", "return redis.call('GET', KEYS[1])"]);
     let before = servers.executed();
     let mut seen_commands = BTreeSet::new();
     let mut wrong = Vec::new();
