@@ -51,7 +51,7 @@ impl CommandTable {
         let tokens = tokens.unwrap_or_default();
         match &script {
             Some(script) => {
-                uses = Flow::run(script, uses, WORK_MIN + WORK_PER_TOKEN * tokens.len())
+                uses = Flow::run(script, uses, WORK_MIN + WORK_PER_TOKEN * tokens.len());
             }
             None => uses.doubt(Doubt::Unreadable, 0),
         }

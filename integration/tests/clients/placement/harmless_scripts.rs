@@ -2,6 +2,8 @@
 //!
 //! All their commands create their keys, so the keyspace shows what they have used.
 
+#![cfg(test)]
+
 use command::CommandTable;
 use integration::RedisServer;
 use integration::random::{Random, chaos_seed};

@@ -2,6 +2,8 @@
 //!
 //! Each application follows all commands that the advice prints. Its scripts only keep the assumptions that the verdict names.
 
+#![cfg(test)]
+
 use integration::moves::{KeptProxy, keys};
 use integration::random::{Random, chaos_seed};
 use integration::{KeywayProxy, RawClient, RedisServer};

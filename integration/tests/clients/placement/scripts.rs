@@ -1,5 +1,7 @@
 //! The advice for a script follows its text, and gathers no more keys than that needs.
 
+#![cfg(test)]
+
 use integration::moves::{KeptProxy, keys};
 use integration::{KeywayProxy, RawClient, RedisServer};
 
