@@ -187,6 +187,20 @@ fn an_invalid_service_does_not_affect_others() {
 }
 
 #[test]
+fn an_attempt_that_fails_during_the_shutdown_is_no_failure() {
+    let (management, server) = (FakeManagementServer::start(), RedisServer::start());
+    let proxies = Proxies::start(&management, &server);
+    let service = free_port();
+    management.set("a", redis(service), [port(&server)]);
+    drop(connect(service));
+    let silent = std::net::TcpListener::bind(local(0)).expect("bind a socket");
+    silent.set_nonblocking(true).expect("do not block");
+    management.set("a", redis(service), [silent.local_addr().expect("an address").port()]);
+    let _unanswered = wait_until("the new server is asked", DEADLINE, || silent.accept());
+    proxies.expect_success(&["retrying"]);
+}
+
+#[test]
 fn a_single_server_may_start_after_its_service() {
     let (management, server) = (FakeManagementServer::start(), RedisServer::start());
     let proxies = Proxies::start(&management, &server);

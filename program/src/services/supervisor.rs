@@ -80,6 +80,8 @@ pub(super) struct Supervisor {
     events: Receiver<(From, Event)>,
     /// Threads that have not ended.
     threads: usize,
+    /// The threads whose proxy has not started yet. Their entries may be gone.
+    attempts: BTreeSet<u64>,
     threads_total: u64,
     is_stopping: bool,
     result: anyhow::Result<()>,
@@ -110,6 +112,7 @@ impl Supervisor {
             sender,
             events,
             threads: 0,
+            attempts: BTreeSet::new(),
             threads_total: 0,
             is_stopping: false,
             result: Ok(()),
@@ -220,6 +223,7 @@ impl Supervisor {
         let entry = self.entries.get_mut(&name);
         match event {
             Event::Started(proxy) => {
+                self.attempts.remove(&thread);
                 let starting = entry.and_then(|entry| {
                     let starting = entry.starting.take_if(|starting| starting.thread == thread)?;
                     Some((entry, starting))
@@ -258,12 +262,13 @@ impl Supervisor {
             .as_ref()
             .is_some_and(|it| it.running.as_ref().is_some_and(|it| it.thread == thread));
         // An attempt that fails during the shutdown is no failure of the shutdown.
+        let was_attempt = self.attempts.remove(&thread);
         if entry.and_then(|it| it.starting.take_if(|it| it.thread == thread)).is_some() {
             self.not_started(
                 name,
                 ended.err().unwrap_or_else(|| anyhow::anyhow!("it was stopped")),
             );
-        } else if was_running || self.is_stopping {
+        } else if was_running || (self.is_stopping && !was_attempt) {
             // By a signal, or by a request of its own admin API.
             let ended = ended.with_context(|| format!("service `{name}`"));
             self.stop_all(ended);
@@ -316,7 +321,10 @@ impl Supervisor {
         let workers = others.map(Running::workers).sum();
         let Some(entry) = self.entries.get_mut(name) else { return };
         match entry.start(&self.process, self.old.as_mut(), reporter, services, workers).await {
-            Ok(()) => self.threads += 1,
+            Ok(()) => {
+                self.threads += 1;
+                self.attempts.insert(thread);
+            }
             Err(error) => self.not_started(name, error),
         }
     }
