@@ -104,7 +104,7 @@ fn suggested(current: &[PlacementRule], usage: &KeyUsage, stored: &[String]) -> 
             .unwrap()
             .spreadable
             .into_iter()
-            .map(|it| it.0),
+            .map(|(prefix, _)| prefix),
     );
     let rules = suggest(current, evidence(usage, &stored), &spread).unwrap().rules;
     let judgement = usage.judge(&placed(&rules), true, Vec::new());

@@ -150,8 +150,8 @@ fn check(seed: u64) -> Result<(), String> {
     let application = Application::invent(random);
     let Application { kinds, requests, stored, cache, beginning } = &application;
     let (usage, sample) = (recorded(requests), sample(stored));
-    let offers =
-        suggest(&[], evidence(&usage, &sample), &[]).unwrap().spreadable.into_iter().map(|it| it.0);
+    let suggestion = suggest(&[], evidence(&usage, &sample), &[]).unwrap();
+    let offers = suggestion.spreadable.into_iter().map(|(prefix, _)| prefix);
     let spread = Vec::from_iter(offers.filter(|prefix| cache[0].as_bytes().starts_with(prefix)));
     let rules = suggest(&[], evidence(&usage, &sample), &spread).unwrap().rules;
     let placement = placed(&rules);
