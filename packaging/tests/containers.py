@@ -7,6 +7,7 @@ variables, and a shared hosts file stands for the name service.
 import json
 import os
 import random
+import shutil
 import signal
 import tempfile
 from pathlib import Path
@@ -45,7 +46,8 @@ class Engine:
             variables = dict(line.split("=", 1) for line in self.config["Env"])
             return mounts_of(self.root), variables, self.config["Entrypoint"]
         if "/etcd:" in name:
-            return mounts_of(Path("/")), {"PATH": "/usr/bin"}, []
+            programs = Path(shutil.which("etcd")).parent
+            return mounts_of(Path("/")) + ["--ro-bind", programs, "/opt/etcd"], {"PATH": "/opt/etcd:/usr/bin"}, []
         assert name.startswith("valkey/valkey:"), name
         server = Path(os.environ.get("KEYWAY_VALKEY_SERVER", ROOT / "target/valkey/bin/valkey-server"))
         mounts = mounts_of(Path("/")) + ["--ro-bind", server.parents[1], "/opt/valkey"]

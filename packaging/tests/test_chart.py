@@ -37,6 +37,12 @@ class Values(Case):
         for setting in ["--appendfsync always", "--no-appendfsync-on-rewrite no", "--io-threads 1"]:
             self.assertIn(setting, arguments)
 
+    def test_its_etcd_keeps_leases_correctly(self):
+        [member] = render({"highAvailability": True})["StatefulSet", "keyway-etcd"]["spec"]["template"]["spec"]["containers"]
+        major, minor, patch = map(int, member["image"].split(":v")[1].split("."))
+        first_correct = {(3, 5): 23, (3, 6): 5, (3, 7): 0}
+        self.assertGreaterEqual(patch, first_correct[major, minor])
+
     def test_values_that_cannot_work_are_refused(self):
         for values, reason in [
             ({"dashboard": {"replicas": 3}}, "several dashboards need dashboard.coordinator"),
