@@ -78,6 +78,9 @@ class Pod:
         for spec in self.spec.get("initContainers", []):
             assert self.start(spec).process.wait(60) == 0
         while self.is_wanted():
+            if self.uid in self.kubelets.broken:
+                self.report("Running", is_running=False)
+                continue
             self.container = self.start(self.main)
             self.report("Running")
             self.watch()
@@ -143,12 +146,14 @@ class Pod:
             if error.code not in (404, 409, 422):
                 raise
 
-    def report(self, phase, is_ready=False):
-        if self.reported != (phase, is_ready):
-            self.reported = phase, is_ready
+    def report(self, phase, is_ready=False, is_running=True):
+        if self.reported != (phase, is_ready, is_running):
+            self.reported = phase, is_ready, is_running
+            state = {"running" if is_running and phase == "Running" else "waiting": {}}
+            container = {"name": self.main["name"], "ready": is_ready, "state": state}
             ready = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": now()}
             addresses = {"podIP": self.address, "podIPs": [{"ip": self.address}, {"$patch": "replace"}]}
-            status = {"phase": phase, "conditions": [ready]} | addresses
+            status = {"phase": phase, "conditions": [ready], "containerStatuses": [container]} | addresses
             self.call("PATCH", "/status", {"metadata": {"uid": self.uid}, "status": status})
 
     def start(self, spec):
@@ -181,6 +186,8 @@ class Kubelets:
     def __init__(self, engine, control_plane, network, namespace, nodes):
         self.engine, self.api, self.network, self.namespace = engine, control_plane, network, namespace
         self.nodes, self.lost, self.pods, self.claims = nodes, set(), {}, {}
+        # The ids of the pods whose container does not start again.
+        self.broken = set()
         self.last_failures, self.failed_hooks, self.errors, self.stopped = {}, [], [], threading.Event()
         for node in nodes:
             self.api.call("POST", "nodes", {"metadata": {"name": node, "labels": {"kubernetes.io/hostname": node}}})

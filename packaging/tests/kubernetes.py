@@ -68,6 +68,12 @@ class Cluster:
         assert pod and pod.container, f"{name} does not run"
         return pod
 
+    def ready_pods(self):
+        """Their names, as the API server has them now."""
+        pods = [pod for pod in self.kubelets.call("GET", "pods")["items"] if "deletionTimestamp" not in pod["metadata"]]
+        states = [(pod["metadata"]["name"], one) for pod in pods for one in pod["status"].get("conditions", [])]
+        return {name for name, one in states if (one["type"], one["status"]) == ("Ready", "True")}
+
     def admin(self, *arguments, **options):
         """Runs `keyway admin` in the pod of a dashboard."""
 

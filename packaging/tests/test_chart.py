@@ -86,6 +86,8 @@ class Release(Case):
             lags = [server["lag"] for group in product["groups"] for server in group["servers"][1:]]
             assert not product["problems"] and not product["moving"], product["problems"]
             assert len(product["proxies"]) == 2 and len(lags) == groups and None not in lags, product
+            servers = {server["addr"].split(".")[0] for group in product["groups"] for server in group["servers"]}
+            assert servers <= self.cluster.ready_pods(), "the pod of a server is not ready"
             return product
 
         product = wait_until("the product is healthy", attempt)

@@ -90,6 +90,8 @@ etcd:
   secret: ""
   # A member with an empty volume joins the running ones, and founds no cluster. Set it to replace a member.
   join: false
+  # `OnDelete`: an upgrade stops no member. A pod gets the changes when you delete it.
+  updateStrategy: RollingUpdate
   volume: { size: 4Gi, storageClass: "" }
   resources:
     requests: { cpu: 100m, memory: 256Mi }
@@ -107,6 +109,8 @@ valkey:
   groups: 2
   # The replicas of each primary.
   replicas: 1
+  # `OnDelete`: an upgrade stops no server. A pod gets the changes when you delete it.
+  updateStrategy: RollingUpdate
   volume: { size: 8Gi, storageClass: "" }
   # Such as `4gb`. Empty: half of the memory limit of the pod, or else of its request, which leaves room for forks.
   # Servers that run without `maxmemory`, or find existing volumes, only get it from this value.

@@ -248,6 +248,41 @@ spec:
     matchLabels: {{- include "keyway.labels" (initial .) | nindent 6 }}
 {{- end }}
 
+{{/*
+Refuses an upgrade that would stop a pod that its set cannot spare. With `podManagementPolicy: Parallel`, a rolling update
+begins with the highest pod whatever the state of the others, and ignores budgets.
+The keys: root, section (of the values), name, replicas, checksum (of the pod), needed (ready pods besides the highest), risk.
+*/}}
+{{- define "keyway.checkUpdate" -}}
+{{- $namespace := .root.Release.Namespace }}
+{{- $running := lookup "apps/v1" "StatefulSet" $namespace .name }}
+{{- if and $running (gt .replicas 1) }}
+{{- $checksum := dig "metadata" "annotations" "keyway/pod-checksum" "" $running }}
+{{- $isUnfinished := lt (dig "status" "updatedReplicas" 0 $running | int) (int $running.spec.replicas) }}
+{{- $ready := 0 }}
+{{- $unready := list }}
+{{- /* If no container runs, as after an installation with a wrong image, there is nothing to protect. */}}
+{{- $hasProcess := false }}
+{{- range $ordinal := until .replicas }}
+{{- $name := printf "%s-%d" $.name $ordinal }}
+{{- $pod := lookup "v1" "Pod" $namespace $name }}
+{{- range dig "status" "containerStatuses" list $pod }}{{ if hasKey .state "running" }}{{ $hasProcess = true }}{{ end }}{{ end }}
+{{- $isReady := false }}
+{{- range dig "status" "conditions" list $pod }}{{ if and (eq .type "Ready") (eq .status "True") }}{{ $isReady = true }}{{ end }}{{ end }}
+{{- if lt (add1 $ordinal) $.replicas }}
+{{- if and $isReady (not $pod.metadata.deletionTimestamp) }}{{ $ready = add1 $ready }}{{ else }}{{ $unready = append $unready $name }}{{ end }}
+{{- end }}
+{{- end }}
+{{- if and (or (ne $checksum .checksum) $isUnfinished) $hasProcess (lt $ready .needed) }}
+{{- $problem := printf "this upgrade would stop %s-%d, %s. Not ready: %s." .name (sub .replicas 1) .risk (join ", " $unready) }}
+{{- /* Server-side apply cannot remove the default strategy, which Kubernetes has added to the sets of earlier charts. */}}
+{{- $option := ternary "" " --server-side=false" (or (ne $checksum "") (hasPrefix "v3." .root.Capabilities.HelmVersion.Version)) }}
+{{- $repair := printf "upgrade with --set %s.updateStrategy=OnDelete%s, and delete only the pods that have failed" .section $option }}
+{{- fail (printf "%s Repeat it when they are ready. If they need this upgrade: %s. When all are ready, upgrade with --set %s.updateStrategy=RollingUpdate" $problem $repair .section) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- define "keyway.volumeClaim" -}}
 volumeClaimTemplates:
   - metadata: { name: data }

@@ -1,11 +1,11 @@
 {{- if include "keyway.hasEtcd" . }}
 {{- $name := printf "%s-etcd" (include "keyway.name" .) }}
 {{- $etcd := .Values.etcd }}
-{{- $host := include "keyway.etcdHost" (list . "$(POD_NAME)") }}
-{{- $members := list }}
-{{- range until 3 }}
-{{- $pod := printf "%s-%d" $name . }}
-{{- $members = append $members (printf "%s=https://%s:2380" $pod (include "keyway.etcdHost" (list $ $pod))) }}
+{{- $pod := include "keyway.etcdPod" . }}
+{{- $isManual := eq (toString $etcd.updateStrategy) "OnDelete" }}
+{{- if not $isManual }}
+{{- include "keyway.checkUpdate" (dict "root" . "section" "etcd" "name" $name "replicas" 3
+  "checksum" (sha256sum $pod) "needed" 2 "risk" "and etcd would have no majority") }}
 {{- end }}
 {{- if not $etcd.secret }}
 # Only the pods of this release have a certificate of this authority, so no other pod can change the product.
@@ -29,14 +29,33 @@ data: {{ dict "ca.crt" (b64enc $authority.Cert) "tls.crt" (b64enc $own.Cert) "tl
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {{- include "keyway.metadata" (list . "etcd" "-etcd") | nindent 2 }}
+metadata:
+  {{- include "keyway.metadata" (list . "etcd" "-etcd") | nindent 2 }}
+  annotations: { keyway/pod-checksum: {{ sha256sum $pod | quote }} }
 spec:
   serviceName: {{ $name }}
   replicas: 3
   podManagementPolicy: Parallel
+  {{- if $isManual }}
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
+  {{- else }}
+  updateStrategy: { type: RollingUpdate, rollingUpdate: { partition: 0 } }
+  {{- end }}
   selector:
     matchLabels: {{- include "keyway.labels" (list . "etcd") | nindent 6 }}
-  template:
+  template: {{- $pod }}
+  {{- include "keyway.volumeClaim" $etcd.volume | nindent 2 }}
+{{- end }}
+
+{{- define "keyway.etcdPod" }}
+{{- $name := printf "%s-etcd" (include "keyway.name" .) }}
+{{- $etcd := .Values.etcd }}
+{{- $host := include "keyway.etcdHost" (list . "$(POD_NAME)") }}
+{{- $members := list }}
+{{- range until 3 }}
+{{- $pod := printf "%s-%d" $name . }}
+{{- $members = append $members (printf "%s=https://%s:2380" $pod (include "keyway.etcdHost" (list $ $pod))) }}
+{{- end }}
     metadata:
       labels: {{- include "keyway.labels" (list . "etcd") | nindent 8 }}
       annotations: {{ toJson $etcd.podAnnotations }}
@@ -79,5 +98,4 @@ spec:
             - { name: data, mountPath: /data }
             {{- include "keyway.etcdMount" . | indent 12 }}
       volumes: {{- include "keyway.etcdVolume" . | indent 8 }}
-  {{- include "keyway.volumeClaim" $etcd.volume | nindent 2 }}
 {{- end }}

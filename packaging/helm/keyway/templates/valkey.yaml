@@ -17,7 +17,6 @@
 {{- if .Values.valkey.enabled }}
 {{- $name := include "keyway.name" . }}
 {{- $valkey := .Values.valkey }}
-{{- $tls := .Values.tls.servers }}
 {{- if and .Values.highAvailability (not (int $valkey.replicas)) }}{{ fail "highAvailability needs valkey.replicas of 1 or more" }}{{ end }}
 {{- $hasFile := has (toString (get ($valkey.settings | default dict) "appendonly")) (list "yes" "true") }}
 {{- /* With other values of these settings, a server can reply before its fsync. */}}
@@ -39,7 +38,13 @@
 {{- end }}
 {{- range $group := untilStep 1 (add1 $valkey.groups | int) 1 }}
 {{- $component := printf "valkey-%d" $group }}
-{{- $host := printf "$(POD_NAME).%s-%s.%s" $name $component (include "keyway.domain" $) }}
+{{- $pod := include "keyway.valkeyPod" (list $ $component $hasFile $fsync $maxmemory) }}
+{{- $isMoving := and $running (not (lookup "apps/v1" "StatefulSet" $.Release.Namespace (printf "%s-dashboard" $name))) }}
+{{- $isManual := eq (toString $valkey.updateStrategy) "OnDelete" }}
+{{- if not (or $isMoving $isManual) }}
+{{- include "keyway.checkUpdate" (dict "root" $ "section" "valkey" "name" (printf "%s-%s" $name $component) "replicas" (add1 $valkey.replicas | int)
+  "checksum" (sha256sum $pod) "needed" 1 "risk" "and no other server of its group could take over") }}
+{{- end }}
 ---
 {{ include "keyway.names" (list $ $component (printf "-%s" $component) (dict "name" "redis" "port" 6379)) }}
 ---
@@ -48,18 +53,33 @@
 # Each server starts with the data of its volume. The dashboard assigns the roles.
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {{- include "keyway.metadata" (list $ $component (printf "-%s" $component)) | nindent 2 }}
+metadata:
+  {{- include "keyway.metadata" (list $ $component (printf "-%s" $component)) | nindent 2 }}
+  annotations: { keyway/pod-checksum: {{ sha256sum $pod | quote }} }
 spec:
   serviceName: {{ $name }}-{{ $component }}
   replicas: {{ add1 $valkey.replicas }}
   podManagementPolicy: Parallel
   minReadySeconds: 10
+  {{- if $isManual }}
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
+  {{- else }}
   # While the product moves to another store, no primary could hand over. The next upgrade replaces the pods.
-  {{- $isMoving := and $running (not (lookup "apps/v1" "StatefulSet" $.Release.Namespace (printf "%s-dashboard" $name))) }}
-  updateStrategy: { rollingUpdate: { partition: {{ if $isMoving }}{{ add1 $valkey.replicas }}{{ else }}0{{ end }} } }
+  updateStrategy: { type: RollingUpdate, rollingUpdate: { partition: {{ if $isMoving }}{{ add1 $valkey.replicas }}{{ else }}0{{ end }} } }
+  {{- end }}
   selector:
     matchLabels: {{- include "keyway.labels" (list $ $component) | nindent 6 }}
-  template:
+  template: {{- $pod }}
+  {{- include "keyway.volumeClaim" $valkey.volume | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{- /* (list $ COMPONENT HAS_FILE FSYNC MAXMEMORY) */}}
+{{- define "keyway.valkeyPod" }}
+{{- $ := first . }}{{ $component := index . 1 }}{{ $hasFile := index . 2 }}{{ $fsync := index . 3 }}{{ $maxmemory := last . }}
+{{- $valkey := $.Values.valkey }}
+{{- $tls := $.Values.tls.servers }}
+{{- $host := printf "$(POD_NAME).%s-%s.%s" (include "keyway.name" $) $component (include "keyway.domain" $) }}
     metadata:
       labels: {{- include "keyway.labels" (list $ $component) | nindent 8 }}
       annotations: {{ toJson $valkey.podAnnotations }}
@@ -167,6 +187,4 @@ spec:
       volumes:
         - { name: keyway, emptyDir: {} }
         {{- include "keyway.tlsVolume" $ | indent 8 }}
-  {{- include "keyway.volumeClaim" $valkey.volume | nindent 2 }}
-{{- end }}
 {{- end }}
