@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 import signal
 
 from kubernetes import DOMAIN, Cluster
@@ -115,3 +116,26 @@ class Updates(Case):
         self.wait_ready(MEMBERS)
         self.assertEqual(self.uids(MEMBERS[1:]), healthy)
         self.cluster.upgrade(etcd(CHANGE))
+
+    def etcdctl(self, *arguments):
+        files = {"cacert": "ca.crt", "cert": "tls.crt", "key": "tls.key"}
+        options = [f"--{option}=/etc/keyway-etcd/{file}" for option, file in files.items()]
+        options.append(f"--endpoints=https://{MEMBERS[2]}.keyway-etcd.{DOMAIN}:2379")
+        return self.cluster.pod(MEMBERS[2]).container.execute("etcdctl", *options, *arguments)
+
+    def test_a_member_without_its_volume_joins_while_the_others_run(self):
+        self.cluster.upgrade(etcd({}))
+        healthy = self.uids(MEMBERS[1:])
+        self.break_pod(MEMBERS[0])
+        shutil.rmtree(self.cluster.kubelets.claims[f"data-{MEMBERS[0]}"] / "etcd")
+        [line] = [line for line in self.etcdctl("member", "list").splitlines() if f" {MEMBERS[0]}," in line]
+        member, _, _, url, *_ = line.split(", ")
+        # etcd refuses these until its members have been connected for some seconds.
+        wait_until("it is removed", lambda: self.etcdctl("member", "remove", member))
+        wait_until("it is added", lambda: self.etcdctl("member", "add", MEMBERS[0], f"--peer-urls={url}"))
+
+        self.start_upgrade(etcd({"join": True}))
+        self.wait_for_controller("statefulset/keyway-etcd")
+        self.cluster.kubelets.broken.clear()
+        self.wait_ready(MEMBERS)
+        self.assertEqual(self.uids(MEMBERS[1:]), healthy)

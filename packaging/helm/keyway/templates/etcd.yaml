@@ -27,6 +27,12 @@ data: {{ dict "ca.crt" (b64enc $authority.Cert) "tls.crt" (b64enc $own.Cert) "tl
 ---
 {{ include "keyway.budget" (list . "etcd" 1) }}
 ---
+# A member reads it when it starts. As a part of the pods, a change would restart the healthy members.
+apiVersion: v1
+kind: ConfigMap
+metadata: {{- include "keyway.metadata" (list . "etcd" "-etcd") | nindent 2 }}
+data: { initial-cluster-state: {{ if $etcd.join }}existing{{ else }}new{{ end }} }
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -84,10 +90,11 @@ spec:
             {{- end }}
             # The name service lags behind the address of a new pod.
             - --{{ if not (regexMatch `:v?3\.([6-9]|[1-9][0-9])\b` $etcd.image) }}experimental-{{ end }}peer-skip-client-san-verification
-            {{- if $etcd.join }}
-            - --initial-cluster-state=existing
-            {{- end }}
-          env: {{- include "keyway.podName" . | nindent 12 }}
+          env:
+            {{- include "keyway.podName" . | nindent 12 }}
+            - name: ETCD_INITIAL_CLUSTER_STATE
+              valueFrom:
+                configMapKeyRef: { name: {{ $name }}, key: initial-cluster-state }
           ports: [{ name: client, containerPort: 2379 }, { name: peer, containerPort: 2380 }, { name: metrics, containerPort: 2381 }]
           readinessProbe:
             httpGet: { path: /health, port: metrics }
