@@ -139,3 +139,19 @@ class Updates(Case):
         self.cluster.kubelets.broken.clear()
         self.wait_ready(MEMBERS)
         self.assertEqual(self.uids(MEMBERS[1:]), healthy)
+
+    def test_an_update_pauses_when_another_member_fails(self):
+        self.cluster.upgrade(etcd({}))
+        second, third = self.uids(MEMBERS[1:])
+        # The update has begun, and its first new pod waits until the first member has failed.
+        self.cluster.kubectl("cordon", *self.cluster.kubelets.nodes)
+        self.start_upgrade(etcd(CHANGE), "--no-hooks")
+        wait_until("the third member is replaced", lambda: self.uids(MEMBERS[2:]) != [third])
+        self.break_pod(MEMBERS[0])
+        self.cluster.kubectl("uncordon", *self.cluster.kubelets.nodes)
+        wait_until("there is a majority", lambda: self.etcdctl("put", "key", "value"))
+        self.check_stays(MEMBERS[1], 15)
+        self.assertEqual(self.uids(MEMBERS[1:2]), [second])
+
+        self.cluster.kubelets.broken.clear()
+        self.cluster.kubectl("rollout", "status", "statefulset/keyway-etcd", "--timeout=300s")

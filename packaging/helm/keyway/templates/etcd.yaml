@@ -58,9 +58,11 @@ spec:
 {{- $etcd := .Values.etcd }}
 {{- $host := include "keyway.etcdHost" (list . "$(POD_NAME)") }}
 {{- $members := list }}
+{{- $endpoints := list }}
 {{- range until 3 }}
 {{- $pod := printf "%s-%d" $name . }}
 {{- $members = append $members (printf "%s=https://%s:2380" $pod (include "keyway.etcdHost" (list $ $pod))) }}
+{{- $endpoints = append $endpoints (printf "https://%s:2379" (include "keyway.etcdHost" (list $ $pod))) }}
 {{- end }}
     metadata:
       labels: {{- include "keyway.labels" (list . "etcd") | nindent 8 }}
@@ -96,6 +98,22 @@ spec:
               valueFrom:
                 configMapKeyRef: { name: {{ $name }}, key: initial-cluster-state }
           ports: [{ name: client, containerPort: 2379 }, { name: peer, containerPort: 2380 }, { name: metrics, containerPort: 2381 }]
+          # An update stops the next member as soon as this one is ready, so that has to wait for the third one.
+          startupProbe:
+            exec:
+              command:
+                - etcdctl
+                - endpoint
+                - health
+                - --endpoints={{ join "," $endpoints }}
+                - --cacert=/etc/keyway-etcd/ca.crt
+                - --cert=/etc/keyway-etcd/tls.crt
+                - --key=/etc/keyway-etcd/tls.key
+                - --command-timeout=3s
+            periodSeconds: 2
+            timeoutSeconds: 10
+            # The member serves meanwhile, and must not be restarted.
+            failureThreshold: 2147483647
           readinessProbe:
             httpGet: { path: /health, port: metrics }
             periodSeconds: 2
