@@ -155,3 +155,15 @@ class Updates(Case):
 
         self.cluster.kubelets.broken.clear()
         self.cluster.kubectl("rollout", "status", "statefulset/keyway-etcd", "--timeout=300s")
+
+    def test_a_deleted_primary_serves_until_its_replica_is_back(self):
+        writer = self.lose_the_first_server()
+        writer.errors.clear()
+        # Like a rollback, this does not pass the check of an upgrade.
+        self.cluster.kubectl("rollout", "restart", "statefulset/keyway-valkey-1")
+        # Longer than any other server waits.
+        self.check_stays(SERVERS[1], 100)
+        self.cluster.kubectl("delete", "pod", SERVERS[0])
+        self.cluster.kubectl("rollout", "status", "statefulset/keyway-valkey-1", "--timeout=300s")
+        self.assertEqual((writer.errors, self.cluster.kubelets.failed_hooks), ([], []))
+        writer.check()

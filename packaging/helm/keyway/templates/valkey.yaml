@@ -79,13 +79,16 @@ spec:
 {{- $ := first . }}{{ $component := index . 1 }}{{ $hasFile := index . 2 }}{{ $fsync := index . 3 }}{{ $maxmemory := last . }}
 {{- $valkey := $.Values.valkey }}
 {{- $tls := $.Values.tls.servers }}
+{{- $cli := "valkey-cli -h 127.0.0.1" }}
+{{- if $tls }}{{ $cli = print $cli " --tls --cacert /etc/keyway-tls/ca.crt --cert /etc/keyway-tls/tls.crt --key /etc/keyway-tls/tls.key" }}{{ end }}
 {{- $host := printf "$(POD_NAME).%s-%s.%s" (include "keyway.name" $) $component (include "keyway.domain" $) }}
     metadata:
       labels: {{- include "keyway.labels" (list $ $component) | nindent 8 }}
       annotations: {{ toJson $valkey.podAnnotations }}
     spec:
       {{- include "keyway.pod" (list $ $component $valkey) | nindent 6 }}
-      terminationGracePeriodSeconds: 180
+      # The longest time for which a primary waits for a replica. A deletion cannot be refused or taken back.
+      terminationGracePeriodSeconds: 86400
       initContainers:
         - name: keyway
           {{- include "keyway.image" $ | nindent 10 }}
@@ -152,7 +155,7 @@ spec:
                 - sh
                 - -c
                 - |
-                  info=$(valkey-cli -h 127.0.0.1 {{- if $tls }} --tls --cacert /etc/keyway-tls/ca.crt --cert /etc/keyway-tls/tls.crt --key /etc/keyway-tls/tls.key{{ end }} info) &&
+                  info=$({{ $cli }} info) &&
                     echo "$info" | grep -q '^loading:0' &&
                     /keyway/keyway admin group check-server "$SERVER" --run-id "$(echo "$info" | sed -n 's/^run_id:\([0-9a-f]*\).*/\1/p')"
             periodSeconds: 2
@@ -160,23 +163,28 @@ spec:
           lifecycle:
             # A primary hands over to a replica first, so that no write is lost. There is nothing to wait for if the
             # group has no replica, the server has left the product, or the service of the dashboard is deleted.
+            # It keeps waiting while the dashboard confirms it as the primary. Any other server gives up after 90 seconds.
             preStop:
               exec:
                 command:
-                  - timeout
-                  - "90"
                   - sh
                   - -c
                   - |
-                    misses=0
-                    until refusal=$(/keyway/keyway admin maintenance "$SERVER" 2>&1); do
+                    is_primary() {
+                      info=$(timeout 5 {{ $cli }} info) && echo "$info" | grep -q '^role:master' &&
+                        timeout 5 /keyway/keyway admin group check-server "$SERVER" --run-id "$(echo "$info" | sed -n 's/^run_id:\([0-9a-f]*\).*/\1/p')"
+                    }
+                    misses=0 since=$(date +%s)
+                    until refusal=$(timeout 90 /keyway/keyway admin maintenance "$SERVER" 2>&1); do
                       echo "$refusal"
                       case $refusal in *'the group has no replica'*) exit 0 ;; esac
-                      if product=$(/keyway/keyway admin --json status); then
+                      if product=$(timeout 10 /keyway/keyway admin --json status); then
                         case $product in *'"groups":[]'* | *"\"addr\":\"$SERVER\""*) ;; *) exit 0 ;; esac
                       fi
                       if getent hosts "${KEYWAY_DASHBOARD%:*}"; then misses=0; else misses=$((misses + 1)); fi
                       [ "$misses" -lt 10 ] || exit 0
+                      if is_primary; then since=$(date +%s); fi
+                      [ $(($(date +%s) - since)) -lt 90 ] || exit 1
                       sleep 1
                     done
           resources: {{ toJson $valkey.resources }}
