@@ -14,9 +14,22 @@ impl Config {
     /// `product_auth`.
     #[must_use]
     pub fn admin_passwords(&self) -> Vec<&Secret> {
-        let set = [&self.product_auth, &self.admin_auth].into_iter().filter(|it| !it.is_empty());
-        let set: Vec<&Secret> = set.collect();
+        let all = [
+            &self.product_auth,
+            &self.admin_auth,
+            &self.second_server_password,
+            &self.second_admin_password,
+        ];
+        let set: Vec<&Secret> = all.into_iter().filter(|password| !password.is_empty()).collect();
         if set.is_empty() { vec![&self.product_auth] } else { set }
+    }
+
+    /// All secrets that let a caller of the admin API read. Some of them may be empty.
+    #[must_use]
+    pub fn reader_secrets(&self) -> Vec<&Secret> {
+        let mut secrets = self.admin_passwords();
+        secrets.extend([&self.admin_read_token, &self.second_read_token]);
+        secrets
     }
 
     /// Whether callers of the admin API must sign in to see the names of keys. `product_auth` alone does not demand that,
@@ -41,6 +54,7 @@ pub(crate) fn check(config: &mut Config, findings: &mut Findings) {
          `admin_auth`"
             .to_owned()
     });
+    check_second_secrets(config, findings);
     config.admin_hosts = host_list(&config.admin_hosts);
     for name in list_items(&config.admin_hosts) {
         findings.require(is_host_name(name), "admin_hosts", || {
@@ -48,6 +62,35 @@ pub(crate) fn check(config: &mut Config, findings: &mut Findings) {
                 "contains `{name}`, which is not a host name: use names without a port, separated \
                  by commas, like `proxy.example.org, .corp.example.org`"
             )
+        });
+    }
+}
+
+/// A second secret without the first one would look like a protection, although the port is open.
+fn check_second_secrets(config: &Config, findings: &mut Findings) {
+    for (key, second, first_key, first) in [
+        (
+            "second_client_password",
+            &config.second_client_password,
+            "session_auth",
+            &config.session_auth,
+        ),
+        ("second_admin_password", &config.second_admin_password, "admin_auth", &config.admin_auth),
+        (
+            "second_server_password",
+            &config.second_server_password,
+            "product_auth",
+            &config.product_auth,
+        ),
+        (
+            "second_read_token",
+            &config.second_read_token,
+            "admin_read_token",
+            &config.admin_read_token,
+        ),
+    ] {
+        findings.require(second.is_empty() || !first.is_empty(), key, || {
+            format!("is only for the change of a secret: also set `{first_key}`")
         });
     }
 }
@@ -108,6 +151,14 @@ mod tests {
             assert!(errors(&config).is_empty());
         }
         assert!(errors(&Config::default()).is_empty());
+    }
+
+    #[test]
+    fn a_second_password_requires_the_first_one() {
+        let with_second = |config| Config { second_admin_password: Secret::new("b"), ..config };
+        let refused = errors(&with_second(with_passwords("p", "")));
+        assert!(refused[0].ends_with("also set `admin_auth`"), "{refused:?}");
+        assert!(errors(&with_second(with_passwords("", "a"))).is_empty());
     }
 
     #[test]

@@ -38,6 +38,20 @@ settings! {
     server_logins: Servers = Vec::new();
     /// Password for the admin APIs of the proxies: their `admin_auth`. Empty: `product_auth`.
     proxy_auth: Secret = Secret::default();
+    /// Token with which Prometheus may read `/metrics` although there are `users`, sent as
+    /// `Authorization: Bearer TOKEN`.
+    admin_read_token: Secret = Secret::default();
+
+    ["While passwords change"]
+
+    /// Other processes may also have this password as their `proxy_auth`. If the user `admin` has
+    /// `proxy_auth` as its password, it may also sign in with this one.
+    second_admin_password: Secret = Secret::default();
+    /// Other processes may also have this password as their `product_auth`. It is never sent to a
+    /// server.
+    second_server_password: Secret = Secret::default();
+    /// Prometheus may also send this token.
+    second_read_token: Secret = Secret::default();
 
     ["Addresses"]
 

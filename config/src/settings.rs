@@ -60,6 +60,18 @@ settings! {
     /// requests wait.
     user_max_requests: List = String::new();
 
+    ["While passwords change"]
+
+    /// Clients may also send this password, so that they can change to it one after the other.
+    second_client_password: Secret = Secret::default();
+    /// The admin API also accepts this password.
+    second_admin_password: Secret = Secret::default();
+    /// The admin API also accepts this password, from processes that have it as the password of the
+    /// servers. It is never sent to a server.
+    second_server_password: Secret = Secret::default();
+    /// The admin API also accepts this token in place of `admin_read_token`.
+    second_read_token: Secret = Secret::default();
+
     @tls
 
     /// Address on which the proxy accepts clients with TLS, `host:port`. Empty: none.

@@ -25,7 +25,7 @@ use dashboard::{
 use net::Credentials;
 use slog::{Logger, info};
 use tokio::sync::Notify;
-use web::{DashboardAdmin, ProductHistoryActor, serve_dashboard};
+use web::{AcceptedSecrets, DashboardAdmin, ProductHistoryActor, serve_dashboard};
 
 use crate::process::limits;
 use crate::process::logging::{LevelHandle, LogFile};
@@ -78,7 +78,6 @@ async fn serve(
         relocation(config)?.run(&model, log).await?;
     }
     let settings = settings(config, model.clone(), &security);
-    let proxy_password = settings.proxy_password.clone();
     let dashboard = DashboardActor::new(settings, place.clone(), log.clone())?.start();
     let stop = Arc::new(Notify::new());
     let admin = DashboardAdmin {
@@ -87,8 +86,7 @@ async fn serve(
         model,
         config: config::public_json(config).into(),
         users: config.users.clone(),
-        proxy_password,
-        product_password: config.product_auth.clone(),
+        secrets: AcceptedSecrets::of(config),
         has_codis_tools: config.codis_tools,
         hosts: config.admin_hosts.clone(),
         set_log_level: Arc::new(move |to| level.set(to)),

@@ -31,6 +31,7 @@ mod orders;
 mod page;
 mod passwords;
 mod report;
+mod secrets;
 mod stats;
 
 use std::io;
@@ -57,6 +58,7 @@ use tokio::sync::Notify;
 
 pub use self::history::ProductHistoryActor;
 pub use self::passwords::{check_hashes, hash_password};
+pub use self::secrets::AcceptedSecrets;
 use crate::proxy::admin::SetLogLevel;
 use crate::shared::foreign_pages::OwnSite;
 use crate::shared::hosts::HostNames;
@@ -83,10 +85,8 @@ pub struct DashboardAdmin {
     pub config: serde_json::Value,
     /// The users. Without any, everyone may do everything.
     pub users: Vec<User>,
-    /// The password of the product, which registering proxies have.
-    pub proxy_password: Secret,
-    /// `product_auth`. A proxy that has it uses it for its proofs, also if it has `admin_auth`.
-    pub product_password: Secret,
+    /// The secrets of other processes and of Prometheus.
+    pub secrets: AcceptedSecrets,
     /// Whether Codis' tools need no user.
     pub has_codis_tools: bool,
     /// Additional host names, separated by commas.
@@ -106,7 +106,7 @@ pub struct DashboardAdmin {
 impl DashboardAdmin {
     /// Whether its readers may see the names of keys. The proxies only show them to those who have their password.
     fn shows_keys(&self) -> bool {
-        !self.users.is_empty() || self.proxy_password.is_empty()
+        !self.users.is_empty() || self.secrets.are_proxies_open()
     }
 
     /// The state of the product. Without contact with the coordinator, the last known one, and since when it is outdated.
@@ -176,7 +176,7 @@ pub fn serve_dashboard(
         app.app_data(web::Data::new(passwords::Passwords::new()));
         let questioners = Questioners {
             product_name: admin.model.product_name.clone(),
-            password: admin.proxy_password.clone(),
+            passwords: admin.secrets.proxy_passwords().to_vec(),
         };
         app.app_data(web::Data::new(questioners));
         let own_site = OwnSite { hosts: hosts.clone(), log: admin.log.clone() };
@@ -187,11 +187,11 @@ pub fn serve_dashboard(
     })
 }
 
-/// Who may ask.
+/// Who may ask whether a server answers.
 #[derive(Clone)]
 struct Questioners {
     product_name: String,
-    password: Secret,
+    passwords: Vec<Secret>,
 }
 
 /// Starts a server with only this route, for `keyway ha`.
@@ -206,7 +206,7 @@ pub fn serve_liveness(
     log: &Logger,
 ) -> io::Result<Server> {
     let questioners =
-        Questioners { product_name: product_name.to_owned(), password: password.clone() };
+        Questioners { product_name: product_name.to_owned(), passwords: vec![password.clone()] };
     listen(listener, connections_max, Logs { log: log.clone(), audit: None }, move |app| {
         app.app_data(web::Data::new(questioners.clone()));
         app.route(LIVENESS_PATH, web::get().to(liveness::page));

@@ -16,8 +16,8 @@ mod shared;
 
 pub use actix_web::dev::ServerHandle;
 pub use dashboard::{
-    DashboardAdmin, ProductHistoryActor, check_hashes, hash_password, serve_dashboard,
-    serve_liveness,
+    AcceptedSecrets, DashboardAdmin, ProductHistoryActor, check_hashes, hash_password,
+    serve_dashboard, serve_liveness,
 };
 pub use metrics::describe as describe_metrics;
 pub use proxy::admin::{Admin, SetLogLevel};

@@ -145,8 +145,7 @@ impl State {
     /// Returns the response for callers that may not read.
     fn refuse_reader(&self, request: &HttpRequest) -> Option<HttpResponse> {
         let config = &self.admin.config;
-        let mut secrets = config.admin_passwords();
-        secrets.push(&config.admin_read_token);
+        let secrets = config.reader_secrets();
         let is_open = config.admin_read_token.is_empty();
         (!is_open && !Self::has_secret(request, &secrets))
             .then(crate::shared::security::unauthorized)

@@ -314,9 +314,11 @@ fn every_setting_can_be_set_in_the_environment() {
             Shown::Secret | Shown::Secrets => "secret".to_owned(),
         };
         let mut loader = Loader::<Config>::new();
-        // A read token requires a password.
-        let password = ("KEYWAY_ADMIN_AUTH".to_owned(), "secret".to_owned());
-        loader.environment([password, (variable.clone(), value)]);
+        // A read token requires a password, and a second secret the first one.
+        for first in ["ADMIN_AUTH", "ADMIN_READ_TOKEN", "PRODUCT_AUTH", "SESSION_AUTH"] {
+            loader.environment([(format!("KEYWAY_{first}"), "secret".to_owned())]);
+        }
+        loader.environment([(variable.clone(), value)]);
         let loaded = loader.finish().unwrap();
         let is_unknown = loaded.warnings.iter().any(|w| w.text.contains("unknown"));
         assert!(!is_unknown, "{variable}");

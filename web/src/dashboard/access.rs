@@ -11,6 +11,7 @@
 //! * the registration of proxies, which prove that they have the password of the product. Anyone else could take the
 //!   place of a proxy and receive its xauth;
 //! * the questions of the leading dashboard, which prove the same;
+//! * the metrics, with `admin_read_token`;
 //! * with `codis_tools`, the API of Codis: its tools cannot sign in.
 
 use std::time::Duration;
@@ -31,7 +32,9 @@ use super::passwords::Passwords;
 use crate::shared::audit;
 use crate::shared::body::read;
 use crate::shared::reply::Refusal;
-use crate::shared::security::{credentials, guess, header, log_refusal, may_guess, note_guess};
+use crate::shared::security::{
+    authorization, credentials, guess, header, log_refusal, may_guess, note_guess,
+};
 
 const WRONG_PASSWORD_DELAY: Duration = Duration::from_millis(250);
 
@@ -90,6 +93,7 @@ fn is_open(request: &HttpRequest, admin: &DashboardAdmin) -> bool {
     admin.users.is_empty()
         || OPEN_PATHS.contains(&path)
         || is_registration(request, admin)
+        || is_scrape(request, admin)
         || (admin.has_codis_tools && is_codis_api(path))
 }
 
@@ -106,10 +110,14 @@ fn is_registration(request: &HttpRequest, admin: &DashboardAdmin) -> bool {
     let addrs = [addr];
     let proof = |password: &Secret| fleet_proof(&admin.model.product_name, password, &addrs);
     let given = header(request, HeaderName::from_static(PROOF_HEADER)).unwrap_or_default();
-    let other = Some(&admin.product_password).filter(|password| !password.is_empty());
-    let mut passwords = other.into_iter().chain([&admin.proxy_password]);
-    guess(request, || passwords.any(|password| proof(password).matches(given.as_bytes())))
-        == Some(true)
+    guess(request, || admin.secrets.is_proxy_proof(given, proof)) == Some(true)
+}
+
+/// Whether Prometheus reads the metrics with its token.
+fn is_scrape(request: &HttpRequest, admin: &DashboardAdmin) -> bool {
+    let Some(token) = authorization(request, "bearer") else { return false };
+    request.path() == "/metrics"
+        && guess(request, || admin.secrets.is_read_token(token)) == Some(true)
 }
 
 /// Wrong passwords are limited for each address, and answered late.
@@ -121,10 +129,12 @@ async fn signed_in<'a>(request: &HttpRequest, admin: &'a DashboardAdmin) -> Opti
         note_guess(request, None);
         return None;
     };
-    let is_valid = passwords.is_valid(&admin.users, &name, &password, || may_guess(request)).await;
+    let user = admin.users.iter().find(|user| user.name == name);
+    let is_valid = user.is_some_and(|user| admin.secrets.is_second_login(user, &password))
+        || passwords.is_valid(&admin.users, &name, &password, || may_guess(request)).await;
     note_guess(request, Some(is_valid));
     if !is_valid {
         sleep(WRONG_PASSWORD_DELAY).await;
     }
-    admin.users.iter().find(|user| is_valid && user.name == name)
+    if is_valid { user } else { None }
 }

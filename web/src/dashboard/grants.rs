@@ -53,10 +53,12 @@ fn checked_token(
         return Err(Refusal::new(format!("the token has more than {TOKEN_BYTES_MAX} bytes")));
     }
     let model = &admin.model;
-    let proof =
-        grant_proof(&model.product_name, &admin.proxy_password, &model.admin_addr, &query.proxy);
     let given = header(request, HeaderName::from_static(PROOF_HEADER)).unwrap_or_default();
-    if guess(request, || proof.matches(given.as_bytes())) != Some(true) {
+    let is_proof = |password| {
+        grant_proof(&model.product_name, password, &model.admin_addr, &query.proxy)
+            .matches(given.as_bytes())
+    };
+    if guess(request, || admin.secrets.proxy_passwords().iter().any(is_proof)) != Some(true) {
         return Err(Refusal::new(config::with_own_names(
             "the proof is for another `product_auth` or another dashboard",
         )));

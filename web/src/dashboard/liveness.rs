@@ -19,9 +19,11 @@ pub(super) async fn page(
     query: Query<LivenessQuery>,
 ) -> Response {
     let addrs = query.addrs();
-    let proof = fleet_proof(&questioners.product_name, &questioners.password, &addrs);
     let given = header(&request, HeaderName::from_static(PROOF_HEADER)).unwrap_or_default();
-    if guess(&request, || proof.matches(given.as_bytes())) != Some(true) {
+    let is_proof = |password| {
+        fleet_proof(&questioners.product_name, password, &addrs).matches(given.as_bytes())
+    };
+    if guess(&request, || questioners.passwords.iter().any(is_proof)) != Some(true) {
         return Err(Refusal::new(config::with_own_names(
             "only processes with the same `product_auth` may ask this",
         )));

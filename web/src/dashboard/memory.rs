@@ -45,15 +45,11 @@ fn protected(admin: &DashboardAdmin, (mut report, names): Measured) -> MemoryRep
         Some(KeyNames::Show) => return report,
         Some(names) => (names, format!("`key_names` is `{names}`")),
     };
-    let password = if admin.product_password.is_empty() {
-        &admin.proxy_password
-    } else {
-        &admin.product_password
-    };
+    let password = admin.secrets.hash_password();
     let (keys, prefixes) = (&mut report.usage.largest, &mut report.usage.prefixes);
     let prefixes = prefixes.iter_mut().map(|it| &mut it.name).filter(|name| !name.is_empty());
     for name in keys.iter_mut().map(|it| &mut it.name).chain(prefixes) {
-        *name = replaced(names, password.expose(), name.as_bytes()).unwrap_or_default();
+        *name = replaced(names, password, name.as_bytes()).unwrap_or_default();
     }
     MemoryReport { hidden_because: Some(reason), ..report }
 }

@@ -214,7 +214,7 @@ const PRODUCT_INTRODUCTION: &str = "
 ## Metrics of a dashboard
 
 `keyway dashboard` provides metrics of the whole product at `/metrics`: groups, servers, proxies and migrations. Only the leader has
-them, so add all dashboards to this job. If `users` is set, Prometheus needs one of them, such as a viewer:
+them, so add all dashboards to this job. If `users` is set, Prometheus needs `admin_read_token` or one of them, such as a viewer:
 
 ```yaml
 scrape_configs:

@@ -177,7 +177,7 @@ fn is_reader(request: &HttpRequest, admin: &Admin) -> bool {
     let bearer = authorization(request, "bearer").map(str::to_owned);
     let Some(given) = bearer.or_else(|| Some(credentials(request)?.1)) else { return false };
     let config = &admin.shared.settings.config;
-    let secrets = config.admin_passwords().into_iter().chain([&config.admin_read_token]);
+    let secrets = config.reader_secrets().into_iter();
     let matching = secrets.filter(|secret| !secret.is_empty() && secret.matches(given.as_bytes()));
     guess(request, || matching.count() > 0 || is_xauth(admin, &given)) == Some(true)
 }

@@ -1,5 +1,6 @@
 //! AUTH, and the authentication that it shares with HELLO.
 
+use config::Secret;
 use net::Credentials;
 use slog::info;
 
@@ -66,8 +67,12 @@ pub(super) fn authenticate(
             }
         }
         Some(Verdict::Login(_, LoginStatus::Unknown)) => return Err(text::ACL_UNCHECKED),
-        None if authentication::is_valid(&own, user, password)
-            && worker.settings.default_user().is_none() =>
+        None if is_own_login(
+            &own,
+            &worker.settings.config.second_client_password,
+            user,
+            password,
+        ) && worker.settings.default_user().is_none() =>
         {
             *call.client.record.user.borrow_mut() = own.user_or_default().into();
             call.client.set_authenticated(true, now_ms);
@@ -88,6 +93,13 @@ pub(super) fn authenticate(
         }
     }
     Ok(true)
+}
+
+/// Whether these are the name of the proxy's own user and one of its passwords.
+fn is_own_login(own: &Credentials, second: &Secret, user: &[u8], password: &[u8]) -> bool {
+    let with_second = || Credentials { user: own.user.clone(), password: second.clone() };
+    authentication::is_valid(own, user, password)
+        || (!second.is_empty() && authentication::is_valid(&with_second(), user, password))
 }
 
 /// Replies to a wrong password after a delay. The next request of the client waits for the reply.
