@@ -6,6 +6,7 @@
 //! server.
 
 pub(crate) mod certificates;
+mod named_connections;
 pub(crate) mod other_dashboards;
 mod presence;
 mod role;

@@ -23,9 +23,11 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use admin_api::problems::ProblemKind;
+use admin_api::readiness::connection_name;
 use admin_api::stats::Stats;
 use coordinator::CoordinatorError;
 use coordinator::codis3::Proxy;
+use futures_util::future::join_all;
 use slog::{info, warn};
 
 use self::backups::Backup;
@@ -294,7 +296,9 @@ async fn remove_proxy(members: &Members, token: &str, is_forced: bool) -> Result
     let control = &members.control;
     let proxy = known_proxy(control, token)?;
     let _membership = members.departed.membership(token).lock_owned().await;
-    if let Err(error) = control.proxies.shut_down(&proxy).await {
+    let stopped = control.proxies.shut_down(&proxy).await;
+    let is_lost = stopped.is_err();
+    if let Err(error) = stopped {
         if !is_forced {
             return Err(DashboardError::Unfinished(format!(
                 "the proxy {} does not stop: {error}; if its process has ended, remove it with force",
@@ -306,7 +310,27 @@ async fn remove_proxy(members: &Members, token: &str, is_forced: bool) -> Result
     }
     control.change(|_| Ok(vec![ProductChange::RemoveProxy(token.to_owned())])).await?;
     departures::forget(members, &proxy).await?;
-    control.leases.forget(token).await.map_err(DashboardError::Store)
+    control.leases.forget(token).await.map_err(DashboardError::Store)?;
+    if is_lost {
+        close_connections(control, &proxy).await;
+    }
+    Ok(())
+}
+
+/// Servers keep the connections of a lost machine for minutes. Until then, a move would take them for a proxy that still writes.
+async fn close_connections(control: &Control, proxy: &Proxy) {
+    let name = connection_name(&proxy.admin_addr, &proxy.token);
+    let servers: Vec<String> = control.read(|product| {
+        let servers = product.groups().flat_map(|group| &group.servers);
+        servers.map(|server| server.addr.clone()).collect()
+    });
+    let attempts = servers.iter().map(|addr| control.servers.close_connections(addr, &name));
+    for (addr, result) in servers.iter().zip(join_all(attempts).await) {
+        if let Err(error) = result {
+            info!(control.log, "a server may keep the connections of a removed proxy for some minutes";
+                "server" => addr, "proxy" => &proxy.admin_addr, "error" => %error);
+        }
+    }
 }
 
 fn known_proxy(control: &Control, token: &str) -> Result<Proxy, Refusal> {
