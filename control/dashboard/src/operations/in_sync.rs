@@ -218,9 +218,13 @@ pub(crate) fn problems(control: &Control, all: &BTreeMap<u16, Comparison>) -> Ve
         let problem = |group: &Group| {
             let (id, mut replicas) = (group.id, durability.replicas(group).peekable());
             if replicas.peek().is_none() {
-                let remedy = match durability.set_of(id).joining.is_empty() {
-                    true => "repair or add a replica that the proxies reach",
-                    false => "a replica joins as soon as all proxies answer or are removed",
+                let maintained = control.maintained.borrow();
+                let remedy = if !durability.set_of(id).joining.is_empty() {
+                    "a replica joins as soon as all proxies answer or are removed"
+                } else if group.servers.iter().any(|server| maintained.contains_key(&server.addr)) {
+                    "its replica is in maintenance, and joins when it has restarted"
+                } else {
+                    "repair or add a replica that the proxies reach"
                 };
                 let text = format!(
                     "group {id} has no in-sync replica, so {effect}, and no replica takes over \

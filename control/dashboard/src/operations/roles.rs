@@ -46,6 +46,8 @@ const CONNECT_TIME: Duration = Duration::from_millis(100);
 pub(crate) struct RoleAttempt {
     /// `None`: the server has only been parked, after which it may follow a new primary at once.
     at: Option<Instant>,
+    /// When the server has first got this role. It gets it again and again while it has no connection to its primary.
+    pub(crate) first_at: Instant,
     /// Why it has failed.
     pub(crate) error: Option<String>,
     /// Why the server has not saved its role.
@@ -272,13 +274,18 @@ impl Roles {
                 && state.link.is_some() == seen.link.is_some()
                 && control.may_act()
         };
+        let is_repetition = matches!(role, NewRole::Replica(primary, _) if seen.follows(primary));
         let changed = control.servers.set_role(addr, role, is_expected).await;
         let (error, unsaved) = (changed.clone().err(), changed.ok().flatten());
         let at = match role == NewRole::Parked && error.is_none() {
             true => self.attempt(addr).and_then(|last| last.at),
             false => Some(Instant::now()),
         };
-        let attempt = RoleAttempt { at, error: error.clone(), unsaved };
+        let first_at = match self.attempt(addr) {
+            Some(last) if is_repetition => last.first_at,
+            _ => Instant::now(),
+        };
+        let attempt = RoleAttempt { at, first_at, error: error.clone(), unsaved };
         let last = self.attempts.borrow_mut().insert(addr.to_owned(), attempt);
         if let Some(error) = error {
             if last.is_none_or(|last| last.error.as_ref() != Some(&error)) {

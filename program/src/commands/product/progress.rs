@@ -6,7 +6,7 @@ use std::time::Duration;
 use admin_api::problems::ProblemKind;
 use admin_api::product::{GroupReport, ProblemReport, ProductReport};
 use anyhow::{Result, bail};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::Client;
 use crate::commands::slots::{FAILED_POLLS_MAX, show, warn};
@@ -55,6 +55,16 @@ pub(super) async fn follow<T>(
     dashboard: &Client<'_>,
     step: impl Fn(&ProductReport) -> Result<Step<T>>,
 ) -> Result<T> {
+    follow_patiently(dashboard, Duration::ZERO, step).await
+}
+
+/// Like [`follow`], for work during which problems are normal. They are only shown if it takes longer than `patience`.
+pub(super) async fn follow_patiently<T>(
+    dashboard: &Client<'_>,
+    patience: Duration,
+    step: impl Fn(&ProductReport) -> Result<Step<T>>,
+) -> Result<T> {
+    let begun = Instant::now();
     let (mut failed, mut last_line, mut last_problems) = (0, String::new(), Vec::new());
     loop {
         match dashboard.product().await {
@@ -74,7 +84,8 @@ pub(super) async fn follow<T>(
                     Step::Running(_) => {}
                 }
                 let is_relevant = |one: &ProblemReport| {
-                    !one.is_warning || one.kind == ProblemKind::PausedMigrations
+                    begun.elapsed() >= patience
+                        && (!one.is_warning || one.kind == ProblemKind::PausedMigrations)
                 };
                 let problems = report.details.into_iter().filter(is_relevant);
                 let problems: Vec<String> = problems.map(|one| one.text).collect();

@@ -118,6 +118,11 @@ impl GroupFacts<'_> {
         }
     }
 
+    /// Whether a server has got its role less than [`PATIENCE`] ago. A replica needs a moment to connect.
+    fn has_new_role(&self, addr: &str) -> bool {
+        self.roles.attempt(addr).is_some_and(|attempt| attempt.first_at.elapsed() < PATIENCE)
+    }
+
     /// Why the last change of a role has failed, for the end of a text.
     fn failure(&self, addr: &str) -> String {
         let error = self.roles.attempt(addr).and_then(|attempt| attempt.error);

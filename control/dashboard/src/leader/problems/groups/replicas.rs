@@ -25,6 +25,11 @@ impl GroupFacts<'_> {
                 let text = format!("the replica {addr} loads its data, and cannot take over yet");
                 return Some(Problem::new(ProblemKind::LoadingReplica, text).warning());
             }
+            ReplicaState::Disconnected if failure.is_empty() && self.has_new_role(addr) => {
+                let text =
+                    format!("the replica {addr} connects to {primary}, and cannot take over yet");
+                return Some(Problem::new(ProblemKind::LoadingReplica, text).warning());
+            }
             ReplicaState::Astray(_) if is_requested && failure.is_empty() => return None,
             ReplicaState::Silent => (
                 ProblemKind::SilentReplica,
