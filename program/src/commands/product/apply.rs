@@ -6,6 +6,8 @@
 
 mod places;
 mod plan;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -27,6 +29,9 @@ use crate::commands::slots::{show, warn};
 use crate::process::output::Failure;
 
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// A replica that restarts passes through several problems, which need no operator.
+const SYNC_PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -275,7 +280,7 @@ async fn wait_for_servers(
         }
         Ok(Step::Ended(()))
     };
-    tokio::time::timeout(SYNC_TIMEOUT, progress::follow(dashboard, step))
+    tokio::time::timeout(SYNC_TIMEOUT, progress::follow_patiently(dashboard, SYNC_PATIENCE, step))
         .await
         .context("a replica has not caught up")?
 }

@@ -14,6 +14,8 @@ pub(super) struct Transfer<'r> {
     pub(super) from: &'r GroupReport,
     /// The place of its list in the file.
     pub(super) to: usize,
+    /// Its present group only has another replica after the removal of a group has freed one.
+    pub(super) is_late: bool,
 }
 
 /// The group of each list; `None`: a new one. A group belongs to the list that begins with one of its servers, and otherwise to the one with most of them.
@@ -62,29 +64,44 @@ pub(super) fn transfers<'r>(
     let mut open = Vec::new();
     // For each list, how many of its servers its group can have beyond those that protect it.
     let mut spare = Vec::new();
+    // For each list, how many of its servers belong to groups that are removed.
+    let mut freed = Vec::new();
     for (to, (list, id)) in wanted.groups.iter().zip(ids).enumerate() {
         let mut present = list.len();
+        let mut arriving = 0;
         for addr in list {
             let Some(from) = report.group_of(addr.as_str()).filter(|it| Some(it.id) != *id) else {
                 continue;
             };
             present -= 1;
-            match ids.iter().position(|id| *id == Some(from.id)) {
-                Some(source) => open.push((source, Transfer { addr: addr.to_string(), from, to })),
-                None => ensure!(
+            if let Some(source) = ids.iter().position(|id| *id == Some(from.id)) {
+                open.push((source, Transfer { addr: addr.to_string(), from, to, is_late: false }));
+            } else {
+                ensure!(
                     wanted.may_remove_group(from),
                     "{addr} belongs to group {}, which --within keeps as it is",
                     from.id
-                ),
+                );
+                arriving += 1;
             }
         }
         spare.push(present.cast_signed() - list.len().min(2).cast_signed());
+        freed.push(arriving);
     }
     let mut ordered = Vec::new();
-    while let Some(next) = open.iter().position(|(source, _)| spare.get(*source) >= Some(&0)) {
-        let (_, transfer) = open.remove(next);
-        spare.get_mut(transfer.to).into_iter().for_each(|count| *count += 1);
-        ordered.push(transfer);
+    for is_late in [false, true] {
+        if is_late {
+            for (count, arriving) in spare.iter_mut().zip(&freed) {
+                *count += arriving;
+            }
+        }
+        while let Some(next) = open.iter().position(|(source, _)| spare.get(*source) >= Some(&0)) {
+            let (_, transfer) = open.remove(next);
+            if let Some(count) = spare.get_mut(transfer.to) {
+                *count += 1;
+            }
+            ordered.push(Transfer { is_late, ..transfer });
+        }
     }
     if let Some((_, Transfer { addr, from, .. })) = open.first() {
         bail!(

@@ -11,7 +11,7 @@ use anyhow::{Result, ensure};
 use dashboard::product::slot_set;
 use routing::BackendAddr;
 
-use super::places;
+use super::places::{self, Transfer};
 use crate::start::Listed;
 
 /// What the product should have.
@@ -110,21 +110,19 @@ impl<'w> Plan<'w> {
             (!changes.is_empty() || spreads).then_some(Change::Spread(wanted.groups.len())),
         );
         changes.extend((!report.moving_slots().is_empty()).then_some(Change::AwaitMigrations));
+        let transfers = places::transfers(report, wanted, &ids)?;
         let mut later = Vec::new();
         for group in plan.changed(report) {
-            plan.change_group(report, group, &mut changes, &mut later);
+            let is_target = |transfer: &Transfer<'_>| ids.get(transfer.to) == Some(&Some(group.id));
+            let awaits_transfer = transfers.iter().any(|one| one.is_late && is_target(one));
+            plan.change_group(report, group, awaits_transfer, &mut changes, &mut later);
         }
-        changes.sort();
-        later.sort();
-        let mut transfers = Vec::new();
-        for places::Transfer { addr, from, to } in places::transfers(report, wanted, &ids)? {
-            let is_primary = from.servers.first().is_some_and(|it| it.addr == addr);
-            transfers.extend(plan.promotion(from).filter(|_| is_primary));
-            let mate = plan.settled.get(to).and_then(|own| own.first());
-            transfers.extend(mate.map(|it| Change::MoveReplica(from.id, addr, it.to_string())));
+        for (list, is_late) in [(&mut changes, false), (&mut later, true)] {
+            list.sort();
+            let place = list.partition_point(|change| *change <= Change::AwaitMigrations);
+            let own = transfers.iter().filter(|transfer| transfer.is_late == is_late);
+            list.splice(place..place, own.flat_map(|transfer| plan.changes_of(transfer)));
         }
-        let place = changes.partition_point(|change| *change <= Change::AwaitMigrations);
-        changes.splice(place..place, transfers);
         changes.extend(later);
         for group in report.groups.iter().filter(|_| wanted.has_primaries) {
             let promotion = plan.listed_primary(group).filter(|it| !changes.contains(it));
@@ -133,11 +131,23 @@ impl<'w> Plan<'w> {
         Ok(Self { changes, ..plan })
     }
 
-    /// `later`: what has to wait for a server of a group that is removed.
+    fn changes_of(&self, Transfer { addr, from, to, .. }: &Transfer<'_>) -> Vec<Change> {
+        let mut changes = Vec::new();
+        if from.servers.first().is_some_and(|primary| primary.addr == *addr) {
+            changes.extend(self.promotion(from));
+        }
+        if let Some(mate) = self.settled.get(*to).and_then(|own| own.first()) {
+            changes.push(Change::MoveReplica(from.id, addr.clone(), mate.to_string()));
+        }
+        changes
+    }
+
+    /// `later`: what has to wait for the removal of a group. `awaits_transfer`: a replica that moves to this group does.
     fn change_group(
         &self,
         report: &ProductReport,
         group: &GroupReport,
+        awaits_transfer: bool,
         changes: &mut Vec<Change>,
         later: &mut Vec<Change>,
     ) {
@@ -155,13 +165,19 @@ impl<'w> Plan<'w> {
                 Some(_) => {}
             }
         }
-        let changes = if later.len() > waiting { later } else { changes };
+        let is_late = awaits_transfer || later.len() > waiting;
         let is_surplus = |addr: &str| !self.wanted.lists(addr) && self.wanted.may_remove(addr);
         for (place, server) in group.servers.iter().enumerate() {
-            if is_surplus(&server.addr) {
-                changes.extend(self.promotion(group).filter(|_| place == 0));
-                changes.push(Change::RemoveServer(id, server.addr.clone()));
+            if !is_surplus(&server.addr) {
+                continue;
             }
+            // A replica that is down protects nothing, and the keys that move to its group would wait for it.
+            let is_lost = place > 0 && server.error.is_some();
+            let list = if is_late && !is_lost { &mut *later } else { &mut *changes };
+            if place == 0 {
+                list.extend(self.promotion(group));
+            }
+            list.push(Change::RemoveServer(id, server.addr.clone()));
         }
     }
 
