@@ -48,3 +48,4 @@ mod settings_files;
 mod slow_primaries;
 mod subscribers;
 mod tls;
+mod upkeep;

@@ -17,7 +17,7 @@ const TASKS: [(&str, &[&str]); 7] = [
     ),
     (
         "Replace primaries, with a dashboard",
-        &["promote", "maintenance", "drill", "durability", "sentinels"],
+        &["promote", "maintenance", "drill", "health", "durability", "sentinels"],
     ),
     ("Measure, save, load and import keys, with a dashboard", &["keys", "import"]),
     ("Save the state of a dashboard", &["state", "recover"]),

@@ -13,6 +13,11 @@ use super::values::{self, GroupOrHost, Place, bytes, slots, switch, word};
 pub(crate) enum ProductCommand {
     /// Show groups, proxies, migrations and problems of the product
     Status,
+    /// Succeed only if a machine may stop now; for scripts
+    ///
+    /// All primaries must serve, and all replicas must have their keys. All proxies, dashboards and
+    /// members of the coordinator must answer. No slot may move, and no server may be in maintenance.
+    Health(HealthArgs),
     /// Show the last changes of the product, the newest first
     Events {
         /// Maximum number of events
@@ -155,6 +160,20 @@ pub(crate) enum ProductCommand {
     },
     #[command(flatten)]
     Backups(super::BackupCommand),
+}
+
+/// The arguments of `health`.
+#[derive(Args)]
+pub(crate) struct HealthArgs {
+    /// Ignore the replicas, the proxy, the dashboard and the member of the coordinator on this machine
+    #[arg(long, value_name = "HOST", value_delimiter = ',')]
+    pub(crate) except: Vec<crate::setup::Host>,
+    /// This machine must have a proxy. A proxy that has stopped in order is not listed any more
+    #[arg(long, value_name = "HOST", value_delimiter = ',')]
+    pub(crate) with: Vec<crate::setup::Host>,
+    /// Wait so long for that
+    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    pub(crate) wait: u32,
 }
 
 /// The arguments of `apply`.
@@ -427,8 +446,11 @@ pub(crate) enum ProxiesCommand {
         #[arg(value_name = "HOST:PORT", value_parser = values::proxy)]
         proxy: BackendAddr,
         /// Remove the proxy even if it does not answer. End its process first, or it keeps serving
-        /// clients with outdated slots
+        /// clients with outdated slots. The servers close its connections
         #[arg(long)]
         force: bool,
+        /// Also succeed if the product does not have this proxy
+        #[arg(long)]
+        if_listed: bool,
     },
 }

@@ -4,6 +4,7 @@ mod apply;
 mod check_server;
 mod client;
 mod ensure;
+mod health;
 mod import;
 pub(super) mod keys;
 mod machines;
@@ -62,6 +63,12 @@ async fn execute(
             let text = || product::status(&report, output::has_colours());
             Ok(if is_json { serde_json::to_string(&report)? } else { text() })
         }
+        ProductCommand::Health(args) => shown(health::run(dashboard, args).await?),
+        ProductCommand::Proxies {
+            command: ProxiesCommand::Remove { proxy, if_listed: true, .. },
+        } if !has_proxy(dashboard, proxy).await? => {
+            shown(format!("{}: no proxy has the admin address {proxy}", dashboard.addr))
+        }
         ProductCommand::Events { limit, user } => {
             events(dashboard, *limit, user.as_deref(), is_json).await
         }
@@ -108,6 +115,11 @@ async fn execute(
         }
         command => change(dashboard, command, is_json).await,
     }
+}
+
+async fn has_proxy(dashboard: &Client<'_>, admin_addr: &BackendAddr) -> Result<bool> {
+    let report = dashboard.next_product().await?;
+    Ok(report.proxies.iter().any(|proxy| proxy.admin_addr == admin_addr.as_str()))
 }
 
 async fn events(

@@ -12,7 +12,7 @@ use super::Client;
 use crate::cli::values::{GroupOrHost, Place};
 use crate::commands::slots::warn;
 
-fn is_on(addr: &str, host: &str) -> bool {
+pub(super) fn is_on(addr: &str, host: &str) -> bool {
     machine_of(addr) == machine_of(&format!("{host}:1"))
 }
 

@@ -21,6 +21,7 @@ pub(super) async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> R
     Ok(match command {
         // These have no order, or one with a response.
         ProductCommand::Status
+        | ProductCommand::Health(_)
         | ProductCommand::Apply(_)
         | ProductCommand::Maintenance { .. }
         | ProductCommand::Drill { .. }
@@ -80,7 +81,7 @@ pub(super) async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> R
             ProxiesCommand::Drain { proxy } => {
                 Order::DrainProxy { token: token_of(dashboard, proxy).await? }
             }
-            ProxiesCommand::Remove { proxy, force } => {
+            ProxiesCommand::Remove { proxy, force, .. } => {
                 let token = token_of(dashboard, proxy).await?;
                 Order::RemoveProxy { token, is_forced: *force }
             }

@@ -1,0 +1,191 @@
+//! `keyway admin health`: whether the product has all its redundancy, so that one machine may stop.
+//!
+//! Problems that a stopped machine does not make worse do not count, such as a full server or a missing backup: the upkeep of a
+//! machine may be their remedy.
+//!
+//! Bounds: the time of `--wait`, and the limits of one request.
+
+use std::time::Duration;
+
+use admin_api::problems::ProblemKind;
+use admin_api::product::{GroupReport, ProductReport, ProxyReport};
+use anyhow::{Result, bail};
+use tokio::time::{Instant, sleep};
+
+use super::Client;
+use super::machines::is_on;
+use crate::cli::HealthArgs;
+use crate::commands::slots::show;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Problems that count even if they name a machine of `--except`.
+const PRODUCT_PROBLEMS: [ProblemKind; 5] = [
+    ProblemKind::RestartedPrimary,
+    ProblemKind::LostPrimary,
+    ProblemKind::OnlyCopy,
+    ProblemKind::Store,
+    ProblemKind::OutdatedDashboard,
+];
+
+/// Problems of one process, whose address is the first one in their text.
+const PROCESS_PROBLEMS: [ProblemKind; 5] = [
+    ProblemKind::IncompleteReplica,
+    ProblemKind::RefusingReplica,
+    ProblemKind::CutOffProxy,
+    ProblemKind::SilentMember,
+    ProblemKind::MissingDashboard,
+];
+
+pub(super) async fn run(dashboard: &Client<'_>, args: &HealthArgs) -> Result<String> {
+    let deadline = Instant::now() + Duration::from_secs(args.wait.into());
+    let mut last_line = String::new();
+    loop {
+        let obstacles = match dashboard.product().await {
+            Ok(report) => Check { report: &report, args }.obstacles(),
+            Err(error) => vec![format!("the state is unknown: {error:#}")],
+        };
+        let Some(first) = obstacles.first() else {
+            return Ok("the product is healthy".to_owned());
+        };
+        if Instant::now() >= deadline {
+            bail!("the product is not healthy: {}", obstacles.join("; "));
+        }
+        if *first != last_line {
+            show(&format!("waiting, because {first}\n"));
+            last_line.clone_from(first);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+struct Check<'c> {
+    report: &'c ProductReport,
+    args: &'c HealthArgs,
+}
+
+impl Check<'_> {
+    fn obstacles(&self) -> Vec<String> {
+        let report = self.report;
+        if report.outdated_for.is_some() {
+            return vec!["the dashboard has no contact with its coordinator".to_owned()];
+        }
+        let mut obstacles: Vec<String> =
+            report.groups.iter().flat_map(|group| self.obstacles_of_group(group)).collect();
+        obstacles.extend(report.proxies.iter().filter_map(|proxy| self.obstacle_of_proxy(proxy)));
+        for host in &self.args.with {
+            if !report.proxies.iter().any(|proxy| is_on(&proxy.admin_addr, host.as_str())) {
+                obstacles.push(format!("{host} has no proxy"));
+            }
+        }
+        for problem in &report.details {
+            let is_among = |kinds: &[ProblemKind]| kinds.iter().any(|kind| problem.kind == *kind);
+            if is_among(&PRODUCT_PROBLEMS)
+                || (is_among(&PROCESS_PROBLEMS) && !self.is_about_excepted(&problem.text))
+            {
+                obstacles.push(problem.text.clone());
+            }
+        }
+        if !report.moving_slots().is_empty() {
+            obstacles.push("slots are moving".to_owned());
+        }
+        obstacles
+    }
+
+    fn obstacles_of_group(&self, group: &GroupReport) -> Vec<String> {
+        let Some((primary, replicas)) = group.servers.split_first() else { return Vec::new() };
+        if primary.error.is_some() || primary.has_wrong_role || group.is_promoting {
+            return vec![format!("the primary {} does not serve", primary.addr)];
+        }
+        let mut obstacles = Vec::new();
+        for replica in replicas.iter().filter(|replica| !self.is_excepted(&replica.addr)) {
+            let addr = &replica.addr;
+            if replica.error.is_some() {
+                obstacles.push(format!("the replica {addr} does not answer"));
+            } else if replica.is_in_maintenance {
+                obstacles.push(format!("the replica {addr} has not restarted since `maintenance`"));
+            } else if !self.report.is_synchronized(replica) {
+                obstacles.push(format!("the replica {addr} does not have all keys yet"));
+            }
+        }
+        obstacles
+    }
+
+    fn obstacle_of_proxy(&self, proxy: &ProxyReport) -> Option<String> {
+        let serves = proxy.error.is_none() && proxy.is_online && proxy.missing_lease.is_none();
+        (!serves && !self.is_excepted(&proxy.admin_addr))
+            .then(|| format!("the proxy {} does not serve", proxy.admin_addr))
+    }
+
+    fn is_excepted(&self, addr: &str) -> bool {
+        self.args.except.iter().any(|host| is_on(addr, host.as_str()))
+    }
+
+    fn is_about_excepted(&self, text: &str) -> bool {
+        let has_port = |word: &&str| {
+            word.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+        };
+        text.split([' ', ',']).find(has_port).is_some_and(|addr| self.is_excepted(addr))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use admin_api::product::{ProblemReport, ServerReport};
+
+    use super::*;
+
+    /// Two machines, `a` and `::2`, with one group.
+    fn healthy() -> ProductReport {
+        let server = |addr: &str| ServerReport {
+            addr: addr.to_owned(),
+            lag: Some(0),
+            ..ServerReport::default()
+        };
+        let proxy = |addr: &str| ProxyReport {
+            admin_addr: addr.to_owned(),
+            is_online: true,
+            ..ProxyReport::default()
+        };
+        let servers = vec![server("rediss://a:6381"), server("rediss://[::2]:6382")];
+        ProductReport {
+            groups: vec![GroupReport { servers, ..GroupReport::default() }],
+            proxies: vec![proxy("a:11080"), proxy("[::2]:11080")],
+            ..ProductReport::default()
+        }
+    }
+
+    fn obstacles(report: &ProductReport, except: &[&str]) -> usize {
+        let except = except.iter().map(|host| host.parse().unwrap()).collect();
+        let args = HealthArgs { except, with: vec!["a".parse().unwrap()], wait: 0 };
+        Check { report, args: &args }.obstacles().len()
+    }
+
+    fn add_problem(report: &mut ProductReport, kind: ProblemKind, text: &str) {
+        let kind = kind.name().to_owned();
+        report.details.push(ProblemReport { kind, text: text.to_owned(), ..Default::default() });
+    }
+
+    #[test]
+    fn only_the_failures_of_the_excepted_machine_are_ignored() {
+        let mut report = healthy();
+        add_problem(&mut report, ProblemKind::NoBackup, "there is no backup");
+        assert_eq!(obstacles(&report, &[]), 0);
+        report.groups[0].servers[1].lag = None;
+        report.proxies[1].error = Some("timed out".to_owned());
+        add_problem(&mut report, ProblemKind::SilentMember, "[::2]:2379 does not answer (a:1 )");
+        assert_eq!(obstacles(&report, &["a"]), 3);
+        assert_eq!(obstacles(&report, &["::2"]), 0);
+        add_problem(&mut report, ProblemKind::OnlyCopy, "rediss://[::2]:6382 has the only copy");
+        assert_eq!(obstacles(&report, &["::2"]), 1);
+    }
+
+    #[test]
+    fn a_primary_must_serve_and_a_required_proxy_must_be_listed() {
+        let mut report = healthy();
+        report.groups[0].servers[0].error = Some("timed out".to_owned());
+        assert_eq!(obstacles(&report, &["a"]), 1);
+        report.proxies.remove(0);
+        assert_eq!(obstacles(&report, &["a"]), 2);
+    }
+}
