@@ -39,10 +39,11 @@ pub(crate) use keys::{
 };
 pub(crate) use placement::{ChangeArgs, PlacementCommand};
 pub(crate) use product::{
-    ApplyArgs, GroupCommand, MigrationsCommand, ProductCommand, ProxiesCommand, SentinelsCommand,
+    ApplyArgs, GroupCommand, HealthArgs, MigrationsCommand, ProductCommand, ProxiesCommand,
+    SentinelsCommand,
 };
 pub(crate) use serve::ServeArgs;
-pub(crate) use setup::SetupArgs;
+pub(crate) use setup::{Execution, SetupArgs, SiteTask};
 pub(crate) use tls::TlsArgs;
 
 const STYLES: Styles = Styles::styled()

@@ -14,4 +14,5 @@ mod metrics;
 mod metrics_push;
 mod page;
 mod samaritan_hosts;
+mod setup_run;
 mod slow_log;

@@ -139,7 +139,6 @@ fn record(recording: &Path) {
     site.run_setup(FIRST_RUN);
     use_throw_away_passwords(&site);
     site.run_setup(&format!("{} --replace {REPLACED_HOST}", HOSTS[2]));
-    fs::remove_dir_all(dir.join(REPLACED_HOST)).expect("delete a folder");
     for host in HOSTS {
         let settings = dir.join(host).join(SETTINGS_FILE);
         write(&settings, &format!("{}{ADDED_LINE}\n", read(&settings)));

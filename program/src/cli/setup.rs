@@ -7,20 +7,38 @@ use clap::{ArgMatches, Args};
 
 use super::settings::usage_error_of;
 use super::values;
-use crate::setup::{Fsync, Host, Program};
+use crate::setup::{Fsync, Host, Program, Rotated};
 
-/// Write the certificates, settings and services for three or more machines
+/// Create and maintain a site of three or more machines
 ///
-/// It only writes files: a folder for each machine, and the files for HAProxy and `keyway admin`.
-/// Then it prints the remaining steps.
+/// It writes the certificates, settings and services: a folder for each machine, and the files for
+/// HAProxy, Prometheus and `keyway admin`. Then it prints the remaining steps. With --run, it also
+/// executes them, through your `ssh`.
 ///
-/// Run it again to add or replace a machine, to renew the certificates, or to change an option.
-/// It remembers the machines and options, and keeps all passwords.
+/// Run it again for each task of the upkeep. It remembers the machines and options, and keeps all
+/// passwords.
 #[derive(Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct SetupArgs {
     /// The directory for all files. Keep it, and keep it secret
     pub(crate) dir: PathBuf,
+    #[command(flatten)]
+    pub(crate) task: SiteTask,
+    /// The Debian package of Keyway. Machines with an earlier version are upgraded, and the directory
+    /// keeps a copy for new machines
+    #[arg(long, value_name = "FILE")]
+    pub(crate) package: Option<PathBuf>,
+    /// Also replace files that you have edited; they are kept as FILE.edited
+    #[arg(long)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) execution: Execution,
+}
+
+/// What a run of `keyway setup` changes.
+#[derive(Args, Debug, Default, PartialEq)]
+#[expect(clippy::struct_excessive_bools, reason = "flags")]
+pub(crate) struct SiteTask {
     /// The IP addresses or names of new machines. The first three get etcd
     #[arg(value_name = "HOST")]
     pub(crate) hosts: Vec<Host>,
@@ -51,7 +69,7 @@ pub(crate) struct SetupArgs {
     /// HAProxy on each machine of the application]
     #[arg(long, value_name = "HOST")]
     pub(crate) balancer: Vec<Host>,
-    /// The password that the applications have today, for a new site; prefer the variable. Empty: they have none [default: a random one]
+    /// The password that the applications have today, for a new site, or their next one with --rotate; prefer the variable. Empty: they have none [default: a random one]
     #[arg(long, value_name = "PASSWORD")]
     #[arg(env = "KEYWAY_SETUP_CLIENT_PASSWORD", hide_env_values = true)]
     pub(crate) client_password: Option<String>,
@@ -67,9 +85,48 @@ pub(crate) struct SetupArgs {
     /// The machine that HOST replaces. Both may have the same address
     #[arg(long, value_name = "OLD")]
     pub(crate) replace: Option<Host>,
-    /// Also replace files that you have edited; they are kept as FILE.edited
+    /// Move the keys away from a machine, and remove it
+    #[arg(long, value_name = "OLD", conflicts_with_all = ["hosts", "replace"])]
+    pub(crate) remove: Option<Host>,
+    /// Reboot a machine, after other servers have taken over from it
+    #[arg(long, value_name = "HOST", conflicts_with_all = ["hosts", "remove", "restart", "upgrade"])]
+    pub(crate) reboot: Option<Host>,
+    /// Restart the servers, etcd and Keyway, on one machine after the other
     #[arg(long)]
-    pub(crate) yes: bool,
+    pub(crate) restart: bool,
+    /// Install the newest packages of the servers and of etcd, and restart them, on one machine after the other
+    #[arg(long)]
+    pub(crate) upgrade: bool,
+    /// Change passwords and private keys, with a time in which the old and the new ones work. Without a list: all
+    #[arg(long, value_name = "LIST", num_args = 0..=1, require_equals = true, value_delimiter = ',')]
+    #[arg(ignore_case = true, conflicts_with_all = ["hosts", "remove", "reboot", "restart", "upgrade"])]
+    #[arg(conflicts_with_all = ["memory", "replicas", "fsync", "server"])]
+    pub(crate) rotate: Option<Vec<Rotated>>,
+}
+
+/// Whether and how `keyway setup` executes its steps.
+#[derive(Args)]
+#[command(next_help_heading = "Execution")]
+#[expect(clippy::struct_excessive_bools, reason = "flags")]
+pub(crate) struct Execution {
+    /// Show the steps, ask, and execute them. It stops at the first failure; repeat the command to continue
+    #[arg(long)]
+    pub(crate) run: bool,
+    /// Do not ask
+    #[arg(long, requires = "run")]
+    pub(crate) no_confirm: bool,
+    /// The applications have switched to the new address or secrets: go on with the next steps
+    #[arg(long = "continue", conflicts_with = "abandon")]
+    pub(crate) continues: bool,
+    /// Leave out the command that has failed, because you have done its work
+    #[arg(long, requires = "run", conflicts_with = "abandon")]
+    pub(crate) skip: bool,
+    /// Go on even if the site is not healthy, for example because its certificates have expired
+    #[arg(long, requires = "run")]
+    pub(crate) no_health_checks: bool,
+    /// Give up the remaining steps of the last task, or declare that you have run them yourself
+    #[arg(long)]
+    pub(crate) abandon: bool,
 }
 
 /// Words that would follow a switch such as `--cache` if it took a value.
@@ -92,7 +149,7 @@ impl SetupArgs {
     }
 
     fn value_of_switch(&self) -> Option<String> {
-        let word = self.hosts.iter().find(|host| SWITCH_VALUES.contains(&host.as_str()))?;
+        let word = self.task.hosts.iter().find(|host| SWITCH_VALUES.contains(&host.as_str()))?;
         Some(format!(
             "`{word}` would become a machine: a switch such as --cache takes no value, so give it \
              alone or leave it out"
@@ -112,7 +169,7 @@ impl SetupArgs {
                     return Some(format!(
                         "`{}` would become a machine: repeat --{option} for each value, or name \
                          the machines before the options",
-                        self.hosts.get(place)?
+                        self.task.hosts.get(place)?
                     ));
                 }
             }
@@ -129,7 +186,7 @@ impl SetupArgs {
             without_digits(host.as_str()) == without_digits(name)
                 || domain_of(name).is_some_and(|domain| domain_of(host.as_str()) == Some(domain))
         };
-        let is_machine = name.parse::<Host>().is_ok() && self.hosts.iter().any(is_alike);
+        let is_machine = name.parse::<Host>().is_ok() && self.task.hosts.iter().any(is_alike);
         (is_machine && !self.dir.exists()).then(|| {
             format!(
                 "the first argument is the directory for the files, but `{name}` looks like a \

@@ -20,35 +20,60 @@ const AUTHORITY_LIFETIME: Duration = Duration::days(30 * 365);
 /// The clock of a machine may be behind.
 const CLOCK_MARGIN: Duration = Duration::days(1);
 
+/// A new authority, in PEM format.
+pub(super) struct Authority {
+    pub(super) certificate: String,
+    pub(super) key: String,
+}
+
+impl Authority {
+    /// The one that will replace that of a site.
+    pub(super) fn successor(site: &Site) -> Result<Self> {
+        Self::generate(&site.name, Some(site.earlier_authorities.unwrap_or(0) + 1))
+    }
+
+    fn generate(product: &str, earlier: Option<u32>) -> Result<Self> {
+        let key = KeyPair::generate()?;
+        let certificate = authority_parameters(product, earlier)?.self_signed(&key)?.pem();
+        Ok(Self { certificate, key: key.serialize_pem() })
+    }
+}
+
+/// While two authorities are valid, programs find the right one by its name.
+fn authority_parameters(product: &str, earlier: Option<u32>) -> Result<CertificateParams> {
+    let number = earlier.map(|count| format!(" {}", count + 1)).unwrap_or_default();
+    let mut own =
+        parameters(&format!("Keyway {product} authority{number}"), &[], AUTHORITY_LIFETIME)?;
+    own.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    own.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    Ok(own)
+}
+
 /// Signs the missing certificates, or all. Returns the key of the authority if that is new.
 pub(super) fn issue(
     site: &mut Site,
     renews: bool,
-    authority_key: impl FnOnce() -> Result<String>,
+    stored_key: impl FnOnce() -> Result<String>,
 ) -> Result<Option<String>> {
+    let mut new_key = site.new_authority_key().cloned();
     let is_due = |identity: &Identity| renews || identity.certificate.is_empty();
     if !site.machines.iter().any(|machine| is_due(&machine.identity)) {
-        return Ok(None);
+        return Ok(new_key);
     }
-    let mut own = parameters(&format!("Keyway {} authority", site.name), &[], AUTHORITY_LIFETIME)?;
-    own.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    own.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let is_new = site.authority.is_empty();
-    let key = match is_new {
-        true => KeyPair::generate()?,
-        false => KeyPair::from_pem(&authority_key()?).context("read ca.key")?,
-    };
-    if is_new {
-        site.authority = own.self_signed(&key)?.pem();
+    if site.authority.is_empty() {
+        let first = Authority::generate(&site.name, None)?;
+        site.authority = first.certificate;
+        new_key = Some(first.key);
     }
+    let key = KeyPair::from_pem(&new_key.clone().map_or_else(stored_key, Ok)?);
+    let key = key.context("read ca.key")?;
     let (certificate, public) =
         (CertificateDer::from_pem_slice(site.authority.as_bytes())?, key.der_bytes());
     ensure!(
         certificate.windows(public.len()).any(|part| part == public),
         "ca.key is not the key of this site's authority, so no machine would accept its certificates"
     );
-    let new_key = is_new.then(|| key.serialize_pem());
-    let issuer = Issuer::new(own, key);
+    let issuer = Issuer::new(authority_parameters(&site.name, site.earlier_authorities)?, key);
     if is_due(&site.operator) {
         sign(&mut site.operator, "operator", &[], &issuer)?;
     }

@@ -1,21 +1,27 @@
-//! Reads the record of a site, and writes its files without losing an edit.
+//! The directory of a site: its record, the steps of its last task, and all other files.
 //!
-//! The record is written first, so no file has a secret that it lacks. Until all files are written, it has both checksums of each.
+//! Bounds: [`PACKAGE_BYTES_MAX`].
 
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read as _};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use sha2::{Digest as _, Sha256};
 
-use super::files::Files;
+use super::files::SSH_SCRIPT;
+use super::plan::Plan;
 use super::site::{FORMAT, Site};
 
 pub(super) const AUTHORITY_KEY: &str = "ca.key";
 const RECORD: &str = "site.toml";
+const PLAN: &str = "steps.json";
+const PACKAGE: &str = "keyway.deb";
 const PRIVATE_MODE: u32 = 0o700;
+
+const PACKAGE_BYTES_MAX: u64 = 1 << 30;
+const PACKAGE_START: &[u8] = b"!<arch>\ndebian-binary";
 
 /// The directory of a site, which no other `setup` can open meanwhile.
 pub(super) struct Directory {
@@ -23,7 +29,7 @@ pub(super) struct Directory {
     _lock: File,
 }
 
-fn checksum(content: &[u8]) -> String {
+pub(super) fn checksum(content: &[u8]) -> String {
     Sha256::digest(content).iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"))
 }
 
@@ -59,8 +65,10 @@ impl Directory {
     /// `None`: the site is new.
     pub(super) fn site(&self) -> Result<Option<Site>> {
         let Some(bytes) = self.read(RECORD)? else {
+            // The first run stores its steps before the record.
+            let mut entries = fs::read_dir(&self.path)?;
             ensure!(
-                fs::read_dir(&self.path)?.next().is_none(),
+                entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == PLAN)),
                 "`{}` has files, but no {RECORD}: restore that file, or name a new directory for a new site",
                 self.path.display()
             );
@@ -83,51 +91,25 @@ impl Directory {
         String::from_utf8(key).context("read ca.key")
     }
 
-    /// Returns the paths of the files that it has written. Those in `with_edits` get that content, and count as edited.
-    pub(super) fn write(
-        &self,
-        site: &mut Site,
-        (files, with_edits): (&Files, &Files),
-        is_confirmed: bool,
-    ) -> Result<Vec<String>> {
-        let (mut changed, mut edited) = (Vec::new(), Vec::new());
-        for (name, text) in files {
-            let known = site.checksums.entry(name.clone()).or_default();
-            let own = checksum(text.as_bytes());
-            let found = self.read(name)?.filter(|it| !known.contains(&checksum(it)));
-            match found {
-                // An edited file stays while there is nothing new for it.
-                Some(_) if *known == own => continue,
-                Some(found) if found != text.as_bytes() => edited.push((name.as_str(), found)),
-                None if self.read(name)?.is_some_and(|it| it == text.as_bytes()) => continue,
-                _ => {}
-            }
-            *known = format!("{known} {own}");
-            changed.push((name, text));
-        }
-        let lost = Vec::from_iter(
-            edited.iter().map(|(name, _)| *name).filter(|name| !with_edits.contains_key(*name)),
-        );
-        ensure!(
-            lost.is_empty() || is_confirmed,
-            "nothing was changed, because you have edited files that have to change: {}. To replace them, repeat the command with --yes, and make your edits again",
-            lost.join(", ")
-        );
-        fs::set_permissions(&self.path, Permissions::from_mode(PRIVATE_MODE))?;
-        self.save(site)?;
-        for (name, content) in edited {
-            self.replace(&format!("{name}.edited"), &content)?;
-        }
-        for (name, text) in &changed {
-            self.replace(name, with_edits.get(*name).unwrap_or(text).as_bytes())?;
-        }
-        let own = files.iter().map(|(name, text)| (name.clone(), checksum(text.as_bytes())));
-        site.checksums.extend(own);
-        self.save(site)?;
-        Ok(changed.into_iter().map(|(name, _)| name.clone()).collect())
+    /// The steps of the last task. `None` if they belong to another state of the site: it was changed by 0.4.0, or the task was
+    /// interrupted before it changed anything.
+    pub(super) fn plan(&self, site: &Site) -> Result<Option<Plan>> {
+        let Some(bytes) = self.read(PLAN)? else { return Ok(None) };
+        let plan: Plan = serde_json::from_slice(&bytes)
+            .with_context(|| format!("{PLAN} is damaged: see steps.txt, and delete it"))?;
+        Ok(plan.is_for(site)?.then_some(plan))
     }
 
-    fn save(&self, site: &Site) -> Result<()> {
+    pub(super) fn save_plan(&self, plan: &Plan) -> Result<()> {
+        self.replace(PLAN, &serde_json::to_vec_pretty(plan)?)
+    }
+
+    pub(super) fn save_package(&self, package: &Package) -> Result<()> {
+        self.replace(PACKAGE, &package.0)
+    }
+
+    pub(super) fn save_site(&self, site: &Site) -> Result<()> {
+        fs::set_permissions(&self.path, Permissions::from_mode(PRIVATE_MODE))?;
         let head = "# `keyway setup` writes all other files from this one. Do not edit it.";
         self.replace(RECORD, format!("{head}\n{}", toml::to_string(site)?).as_bytes())
     }
@@ -136,9 +118,39 @@ impl Directory {
         let path = self.path.join(name);
         path.parent().map(create).transpose()?;
         mover::state_file::replace(&path, content)?;
-        if name.ends_with("/install") {
+        if name.ends_with("/install") || name == SSH_SCRIPT {
             fs::set_permissions(&path, Permissions::from_mode(PRIVATE_MODE))?;
         }
         Ok(())
+    }
+
+    /// Deletes a file, and the folders that are empty without it.
+    pub(super) fn delete(&self, name: &str) -> Result<()> {
+        let path = self.path.join(name);
+        fs::remove_file(&path).with_context(|| format!("delete `{name}`"))?;
+        for folder in path.ancestors().skip(1) {
+            if fs::remove_dir(folder).is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The content of a Debian package.
+pub(super) struct Package(Vec<u8>);
+
+impl Package {
+    pub(super) fn read(path: &Path) -> Result<Self> {
+        let mut bytes = Vec::new();
+        File::open(path)
+            .and_then(|file| file.take(PACKAGE_BYTES_MAX + 1).read_to_end(&mut bytes))
+            .with_context(|| format!("--package: read `{}`", path.display()))?;
+        ensure!(
+            bytes.starts_with(PACKAGE_START) && bytes.len() as u64 <= PACKAGE_BYTES_MAX,
+            "--package: `{}` is no Debian package of at most 1 GB",
+            path.display()
+        );
+        Ok(Self(bytes))
     }
 }

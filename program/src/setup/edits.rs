@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 
 use super::Host;
 use super::directory::Directory;
-use super::files::{self, Files};
+use super::files::Files;
 use super::settings_text::{SettingsText, Syntax};
 use super::site::Site;
 
@@ -63,14 +63,14 @@ impl MachineFile {
     }
 }
 
-/// The files to which edits have to be applied: those of new machines, and edited ones that change. `files` are those of the site now.
+/// The files to which edits have to be applied: those of new machines, and edited ones that change. Each state of the site
+/// comes with the files that `setup` generates for it.
 pub(super) fn inherited(
     directory: &Directory,
-    (before, site): (&Site, &Site),
-    files: &Files,
+    (before, written): (&Site, &Files),
+    (site, files): (&Site, &Files),
     is_confirmed: bool,
 ) -> Result<Files> {
-    let written = files::of(before, directory.absolute()?)?;
     let new_hosts: Vec<&Host> = site.hosts().filter(|host| !before.has(host)).collect();
     let mut inherited = Files::new();
     for (name, syntax) in SETTINGS_FILES {
@@ -82,7 +82,7 @@ pub(super) fn inherited(
             let path = format!("{host}/{name}");
             let Some(bytes) = directory.read(&path)? else { continue };
             let text = String::from_utf8_lossy(&bytes);
-            let versions = parsed(&written, &path).zip(SettingsText::parse(syntax, &text));
+            let versions = parsed(written, &path).zip(SettingsText::parse(syntax, &text));
             let file = versions.map(|(written, found)| MachineFile { written, found });
             all_edits.push(file.as_ref().map(MachineFile::edits));
 

@@ -25,6 +25,12 @@ const PARKED_START: &str = "\
 ExecStartPre=sh -c '[ ! -e appendonlydir ] && [ ! -e appendonly.aof ] || echo replicaof 127.0.0.1 0 >role.conf'
 ";
 
+/// For the unit of a server, while its password changes.
+const SECOND_PASSWORD: &str = "\
+# The password is changing, so two are valid.
+ExecStartPre=sh -c 'echo \"user default on >$$REDISCLI_AUTH >$$SECOND_PASSWORD ~* &* +@all\" >>role.conf'
+";
+
 /// For `server.conf`.
 const FSYNC_ALWAYS: &str = "\
 # A power failure loses no acknowledged write. With other values of these three settings, a server can reply before its fsync.
@@ -52,11 +58,20 @@ const MANY_CLIENTS: &str = "\
 maxclients 60000
 ";
 
+/// For `etcd.yml`. The file has no documented name for this setting, but etcd reads all fields of its configuration by their names in Go.
+const ANY_SOURCE: &str = "\
+# A member with several addresses may connect from one that its certificate does not have. The authority is still checked.
+PeerTLSInfo: { SkipClientSANVerify: true }
+";
+
 const RESERVED_IN_URL: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The folder for the load balancer. No host can have this name.
 pub(super) const BALANCER_FOLDER: &str = "load_balancer";
+
+/// The script through which the steps reach the machines. No host can have this name either.
+pub(super) const SSH_SCRIPT: &str = "on_machine";
 
 macro_rules! template {
     ($name:literal) => {
@@ -116,6 +131,7 @@ pub(super) fn of(site: &Site, root: &str) -> Result<Files> {
         ("ETCD", list(members(|host| format!("{host}:2379")))),
         ("ETCD_URLS", joined(|host| format!("https://{host}:2379"))),
         ("ETCD_PEERS", joined(|host| format!("{host}=https://{host}:2380"))),
+        ("ANY_SOURCE", if site.has_failover_settings() { ANY_SOURCE } else { "" }.to_owned()),
         ("ETCD_STATE", if site.has_replaced_member { "existing" } else { "new" }.to_owned()),
     ]));
     let with_paths = |quote: fn(&str) -> String| {
@@ -132,7 +148,10 @@ pub(super) fn of(site: &Site, root: &str) -> Result<Files> {
     let mut groups = "# For `keyway admin apply`.\ngroups = [\n".to_owned();
     site.groups().into_iter().try_for_each(|group| writeln!(groups, "    {},", list(group)))?;
     let mut files = Files::from([
-        ("ca.crt".to_owned(), site.authority.clone()),
+        (SSH_SCRIPT.to_owned(), template!("on_machine").to_owned()),
+        ("machine_tasks".to_owned(), values.fill(template!("machine_tasks"))),
+        ("prometheus.yml".to_owned(), prometheus(site, &values)),
+        ("ca.crt".to_owned(), site.trusted_authorities()),
         ("admin.crt".to_owned(), site.operator.certificate.clone()),
         ("admin.key".to_owned(), site.operator.key.clone()),
         ("admin.toml".to_owned(), admin + &logins(site)),
@@ -140,7 +159,7 @@ pub(super) fn of(site: &Site, root: &str) -> Result<Files> {
         ("groups.toml".to_owned(), groups + "]\n"),
         ("client.url".to_owned(), client_url(site)),
         (format!("{BALANCER_FOLDER}/haproxy.cfg"), balancer(site, &values)?),
-        (format!("{BALANCER_FOLDER}/keyway-ca.crt"), site.authority.clone()),
+        (format!("{BALANCER_FOLDER}/keyway-ca.crt"), site.trusted_authorities()),
     ]);
     for (place, machine) in site.machines.iter().enumerate() {
         let backup_time = BACKUP_TIMES.get(place).copied().filter(|_| !site.is_cache);
@@ -160,11 +179,52 @@ fn logins(site: &Site) -> String {
 fn client_url(site: &Site) -> String {
     let host = site.balancers.first().map(Host::bracketed).unwrap_or_default();
     let scheme = if site.has_plain_clients { "redis" } else { "rediss" };
-    if site.client_password.is_empty() {
+    let announced = site.announced().and_then(|new| new.client_password.as_ref());
+    let password = announced.unwrap_or(&site.client_password);
+    if password.is_empty() {
         return format!("{scheme}://{host}:6379\n");
     }
-    let password = utf8_percent_encode(&site.client_password, RESERVED_IN_URL);
+    let password = utf8_percent_encode(password, RESERVED_IN_URL);
     format!("{scheme}://default:{password}@{host}:6379\n")
+}
+
+fn prometheus(site: &Site, values: &Values) -> String {
+    let announced = site.announced();
+    let login = if site.read_token.is_empty() {
+        let password = announced.and_then(|new| new.admin_password.as_ref());
+        format!(
+            "# This password may change the product. Set `admin_read_token` on all machines, and \
+             `setup` uses that instead.\n    \
+             basic_auth: {{ username: admin, password: \"{}\" }}",
+            password.unwrap_or(&site.admin_password)
+        )
+    } else {
+        let token = announced.and_then(|new| new.read_token.as_ref());
+        format!("authorization: {{ credentials: \"{}\" }}", token.unwrap_or(&site.read_token))
+    };
+    let targets = |port| list(site.hosts().map(|host| format!("{}:{port}", host.bracketed())));
+    let own = [("LOGIN", login), ("PROXIES", targets(11080)), ("ALL_DASHBOARDS", targets(18080))];
+    values.with(own).fill(template!("prometheus.yml"))
+}
+
+/// For `keyway.toml`: the token of Prometheus, and the secrets that are valid beside the current ones.
+fn further_secrets(site: &Site) -> String {
+    let mut secrets = Vec::new();
+    if !site.read_token.is_empty() {
+        secrets.push(("admin_read_token", Some(&site.read_token)));
+    }
+    if let Some(rotation) = &site.rotation {
+        secrets.extend([
+            ("second_server_password", rotation.server_password.as_ref()),
+            ("second_client_password", rotation.client_password.as_ref()),
+            ("second_admin_password", rotation.admin_password.as_ref()),
+            ("second_read_token", rotation.read_token.as_ref()),
+        ]);
+    }
+    let line = |(name, secret): (&str, Option<&String>)| {
+        Some(format!("{name} = {}\n", toml::Value::from(secret?.as_str())))
+    };
+    secrets.into_iter().filter_map(line).collect()
 }
 
 fn balancer(site: &Site, values: &Values) -> Result<String> {
@@ -175,8 +235,11 @@ fn balancer(site: &Site, values: &Values) -> Result<String> {
     };
     let mut text = values.with([("BALANCER", bound)]).fill(template!("haproxy.cfg"));
     for (place, host) in site.hosts().enumerate() {
+        // By default, HAProxy does not start if the name of one machine has gone with that machine.
+        let lookup = if host.ip().is_none() { " init-addr libc,none" } else { "" };
+        let addr = host.bracketed();
         // HAProxy 2.6 ignores `tcp-ut` in the line `default-server`.
-        writeln!(text, "    server machine{} {}:19000 tcp-ut 15s", place + 1, host.bracketed())?;
+        writeln!(text, "    server machine{} {addr}:19000 tcp-ut 15s{lookup}", place + 1)?;
     }
     Ok(text)
 }
@@ -190,13 +253,46 @@ fn replica_buffer(memory: u64) -> String {
     )
 }
 
+fn keyway_settings(site: &Site, host: &Host, values: &Values) -> String {
+    let mut settings = values.fill(template!("keyway.toml")) + &further_secrets(site);
+    settings += if site.is_cache { "failover_hold = 0\n" } else { "backup_scheduled = true\n" };
+    settings += &logins(site);
+    if site.has_failover_settings() && !site.is_cache {
+        settings += PATIENT_FAILOVER;
+    }
+    if host.ip().is_none() {
+        settings += "proxy_addr = \"0.0.0.0:19000\"\nadmin_addr = \"0.0.0.0:11080\"\ndashboard_listen = \"0.0.0.0:18080\"\n";
+    }
+    settings
+}
+
+fn server_settings(site: &Site, values: &Values) -> String {
+    let mut settings = values.fill(template!("server.conf"));
+    settings += if site.is_cache {
+        "appendonly no\nrdb-del-sync-files yes\nmaxmemory-policy allkeys-lru\n"
+    } else {
+        "appendonly yes\nmaxmemory-policy noeviction\n"
+    };
+    settings += match site.fsync {
+        Some(Fsync::Always) => FSYNC_ALWAYS,
+        Some(Fsync::Everysec) => "appendfsync everysec\n",
+        None => "",
+    };
+    if site.has_failover_settings() {
+        settings += QUICK_CRASH;
+        settings += MANY_CLIENTS;
+        settings += &replica_buffer(site.memory);
+    }
+    settings
+}
+
 fn of_machine(
     site: &Site,
     Machine { host, identity }: &Machine,
     backup_time: Option<&str>,
     values: &Values,
 ) -> Vec<(&'static str, String)> {
-    let has_etcd = site.members().any(|member| member == host);
+    let has_etcd = site.has_member(host);
     let mut local =
         Vec::from_iter(site.ports().map(|port| format!("keyway-server@{port}.service")));
     local.extend(has_etcd.then(|| "keyway-etcd.service".to_owned()));
@@ -204,6 +300,12 @@ fn of_machine(
     let etcd = if has_etcd { " etcd" } else { "" };
     let restic_variables = if backup_time.is_some() { site.restic.as_ref() } else { None };
     let restic = if restic_variables.is_some() { " restic" } else { "" };
+    let mut before_start = if site.is_cache { WITHOUT_SNAPSHOT } else { PARKED_START }.to_owned();
+    let mut variables = values.fill(template!("server.env"));
+    if let Some(second) = site.rotation.as_ref().and_then(|other| other.server_password.as_ref()) {
+        before_start += SECOND_PASSWORD;
+        variables.extend(["SECOND_PASSWORD=", second, "\n"]);
+    }
     let values = values.with([
         ("HOST", host.bracketed()),
         ("BARE_HOST", host.to_string()),
@@ -212,37 +314,11 @@ fn of_machine(
         ("UNITS", format!("{local} keyway-serve.service{timer}")),
         ("LOCAL_UNITS", local),
         ("PROGRAMS", values.fill("keyway @SERVER@-server @SERVER@-cli") + etcd + restic),
-        ("BEFORE_START", if site.is_cache { WITHOUT_SNAPSHOT } else { PARKED_START }.to_owned()),
+        ("BEFORE_START", before_start),
         ("BACKUP_TIME", backup_time.unwrap_or_default().to_owned()),
     ]);
-    let (own, of_servers) = match site.is_cache {
-        true => (
-            "failover_hold = 0\n",
-            "appendonly no\nrdb-del-sync-files yes\nmaxmemory-policy allkeys-lru\n",
-        ),
-        false => ("backup_scheduled = true\n", "appendonly yes\nmaxmemory-policy noeviction\n"),
-    };
-    let mut settings = values.fill(template!("keyway.toml")) + own + &logins(site);
-    let mut server_settings = values.fill(template!("server.conf")) + of_servers;
-    server_settings += match site.fsync {
-        Some(Fsync::Always) => FSYNC_ALWAYS,
-        Some(Fsync::Everysec) => "appendfsync everysec\n",
-        None => "",
-    };
-    if site.has_failover_settings() {
-        server_settings += QUICK_CRASH;
-        server_settings += MANY_CLIENTS;
-        server_settings += &replica_buffer(site.memory);
-        if !site.is_cache {
-            settings += PATIENT_FAILOVER;
-        }
-    }
-    if host.ip().is_none() {
-        settings += "proxy_addr = \"0.0.0.0:19000\"\nadmin_addr = \"0.0.0.0:11080\"\ndashboard_listen = \"0.0.0.0:18080\"\n";
-    }
     let mut templates = vec![
         ("install", template!("install")),
-        ("etc/keyway/server.env", template!("server.env")),
         ("etc/sysctl.d/60-keyway.conf", template!("sysctl.conf")),
         ("etc/systemd/system/keyway-server@.service", template!("keyway-server@.service")),
         ("etc/systemd/system/keyway-serve.service.d/setup.conf", template!("keyway-serve.conf")),
@@ -256,9 +332,10 @@ fn of_machine(
     let timer = "etc/systemd/system/keyway-backup.timer.d/setup.conf";
     templates.extend(backup_time.map(|_| (timer, template!("keyway-backup-timer.conf"))));
     let mut others = vec![
-        ("etc/keyway/keyway.toml", settings),
-        ("etc/keyway/server.conf", server_settings),
-        ("etc/keyway/ca.crt", site.authority.clone()),
+        ("etc/keyway/keyway.toml", keyway_settings(site, host, &values)),
+        ("etc/keyway/server.conf", server_settings(site, &values)),
+        ("etc/keyway/server.env", variables),
+        ("etc/keyway/ca.crt", site.trusted_authorities()),
         ("etc/keyway/own.crt", identity.certificate.clone()),
         ("etc/keyway/own.key", identity.key.clone()),
     ];

@@ -6,8 +6,9 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use config::BackendUrl;
 use serde::{Deserialize, Serialize};
 
+use super::rotation::Rotation;
 use super::{Host, restic};
-use crate::cli::SetupArgs;
+use crate::cli::SiteTask;
 
 /// A site keeps the format in which it was created, and with it the settings that `setup` has written for it.
 pub(super) const FORMAT: u32 = 2;
@@ -60,6 +61,9 @@ pub(super) struct Site {
     pub(super) server_password: String,
     pub(super) client_password: String,
     pub(super) admin_password: String,
+    /// For Prometheus. Empty in format 1.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) read_token: String,
     /// Applications connect without TLS.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_plain_clients: bool,
@@ -67,6 +71,12 @@ pub(super) struct Site {
     pub(super) has_replaced_member: bool,
     /// The certificate of the authority.
     pub(super) authority: String,
+    /// How many authorities the site had before this one. Each has its own name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) earlier_authorities: Option<u32>,
+    /// The change of secrets that has begun.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) rotation: Option<Rotation>,
     pub(super) operator: Identity,
     pub(super) machines: Vec<Machine>,
     /// Of each file as it was last written, by its path.
@@ -94,9 +104,16 @@ pub(super) fn random() -> Result<u128> {
     Ok(u128::from_be_bytes(bytes))
 }
 
+pub(super) fn password() -> Result<String> {
+    Ok(format!("{:032x}", random()?))
+}
+
 impl Site {
-    pub(super) fn new(args: &SetupArgs) -> Result<Self> {
-        let password = || random().map(|bits| format!("{bits:032x}"));
+    pub(super) fn new(args: &SiteTask) -> Result<Self> {
+        ensure!(
+            args.remove.is_none() && args.reboot.is_none() && args.rotate.is_none(),
+            "the directory has no site yet: first create one, or correct its path"
+        );
         Ok(Self {
             format: FORMAT,
             name: args.name.clone().unwrap_or_else(|| "keyway".to_owned()),
@@ -111,21 +128,28 @@ impl Site {
             server_password: password()?,
             client_password: args.client_password.clone().map_or_else(password, Ok)?,
             admin_password: password()?,
+            read_token: password()?,
             has_plain_clients: args.no_client_tls,
             has_replaced_member: false,
             authority: String::new(),
+            earlier_authorities: None,
+            rotation: None,
             operator: Identity::default(),
             machines: Vec::new(),
             checksums: BTreeMap::new(),
         })
     }
 
-    pub(super) fn change(&mut self, args: &SetupArgs) -> Result<()> {
+    pub(super) fn change(&mut self, args: &SiteTask) -> Result<()> {
         self.check_clients(args)?;
         self.change_options(args)?;
-        match &args.replace {
-            Some(old) => self.replace(old, &args.hosts)?,
-            None => self.add(&args.hosts)?,
+        match (&args.replace, &args.remove) {
+            (Some(old), _) => self.replace(old, &args.hosts)?,
+            (None, Some(old)) => self.remove(old)?,
+            (None, None) => self.add(&args.hosts)?,
+        }
+        if let Some(host) = &args.reboot {
+            self.place_of(host)?;
         }
         let count = self.machines.len();
         ensure!(
@@ -141,17 +165,18 @@ impl Site {
     }
 
     /// The applications of a running site would be locked out by another password, or by the end of TLS.
-    fn check_clients(&self, args: &SetupArgs) -> Result<()> {
-        ensure!(
-            self.client_password.len() <= PASSWORD_BYTES_MAX
-                && !self.client_password.contains(char::is_control),
-            "--client-password may have {PASSWORD_BYTES_MAX} bytes, and no control characters"
-        );
-        ensure!(
-            args.client_password.as_ref().is_none_or(|given| *given == self.client_password),
-            "--client-password is for a new site: the applications of this one have another \
-             password"
-        );
+    fn check_clients(&self, args: &SiteTask) -> Result<()> {
+        if let Some(given) = &args.client_password {
+            ensure!(
+                given.len() <= PASSWORD_BYTES_MAX && !given.contains(char::is_control),
+                "--client-password may have {PASSWORD_BYTES_MAX} bytes, and no control characters"
+            );
+            ensure!(
+                *given == self.client_password || args.rotate.is_some(),
+                "--client-password is for a new site: the applications of this one have another \
+                 password. To change that, add --rotate=clients"
+            );
+        }
         ensure!(
             self.has_plain_clients || !args.no_client_tls,
             "--no-client-tls is for a new site: the applications of this one use TLS"
@@ -159,7 +184,7 @@ impl Site {
         Ok(())
     }
 
-    fn change_options(&mut self, args: &SetupArgs) -> Result<()> {
+    fn change_options(&mut self, args: &SiteTask) -> Result<()> {
         let is_plain = |it: char| it.is_ascii_alphanumeric() || matches!(it, '-' | '_' | '.');
         ensure!(
             self.name.starts_with(|it: char| it.is_ascii_alphanumeric())
@@ -218,7 +243,7 @@ impl Site {
         let omitted = self.hosts().find(|host| !hosts.contains(host));
         if let Some(omitted) = omitted.filter(|_| self.hosts().any(|host| hosts.contains(host))) {
             bail!(
-                "{omitted} is missing from the list. To add a machine, name only the new one; to replace one, add --replace {omitted}"
+                "{omitted} is missing from the list. To add a machine, name only the new one; to replace one, add --replace {omitted}; to remove one, give only --remove {omitted}"
             );
         }
         for (place, host) in hosts.iter().enumerate() {
@@ -232,16 +257,29 @@ impl Site {
 
     fn replace(&mut self, old: &Host, hosts: &[Host]) -> Result<()> {
         let [new] = hosts else { bail!("--replace needs exactly one HOST, the new machine") };
-        let place = self.hosts().position(|host| host == old);
         ensure!(
             new == old || !self.has(new),
             "the site has {new} already. To see its steps again, read steps.txt"
         );
-        let machine = place.and_then(|place| self.machines.get_mut(place));
-        *machine.with_context(|| format!("the site has no machine {old}"))? =
-            Machine { host: new.clone(), identity: Identity::default() };
-        self.has_replaced_member |= place < Some(ETCD_MEMBERS);
+        let place = self.place_of(old)?;
+        if let Some(machine) = self.machines.get_mut(place) {
+            *machine = Machine { host: new.clone(), identity: Identity::default() };
+        }
+        self.has_replaced_member |= place < ETCD_MEMBERS;
         Ok(())
+    }
+
+    /// If the machine has a member of etcd, the fourth machine gets the next one.
+    fn remove(&mut self, old: &Host) -> Result<()> {
+        let place = self.place_of(old)?;
+        self.machines.remove(place);
+        self.has_replaced_member |= place < ETCD_MEMBERS;
+        Ok(())
+    }
+
+    fn place_of(&self, host: &Host) -> Result<usize> {
+        let place = self.hosts().position(|known| known == host);
+        place.with_context(|| format!("the site has no machine {host}"))
     }
 
     /// Whether it was created with the settings that let applications outlast a failover.
@@ -260,6 +298,10 @@ impl Site {
     /// The machines with etcd.
     pub(super) fn members(&self) -> impl Iterator<Item = &Host> {
         self.hosts().take(ETCD_MEMBERS)
+    }
+
+    pub(super) fn has_member(&self, host: &Host) -> bool {
+        self.members().any(|member| member == host)
     }
 
     /// Those of the servers of each machine.

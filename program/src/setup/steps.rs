@@ -1,185 +1,332 @@
-//! The commands that the operator runs after `setup`. They are those of the manual's pages. Pure.
+//! The steps that bring the machines to a new state of the site. Pure.
+//!
+//! ```text
+//! new machines ─► load balancer ─► the old machine leaves ─► other machines, in turn ─► keys ─► restarts, in turn ─► check
+//! ```
 
 use std::net::Ipv4Addr;
 
 use config::BackendUrl;
 
 use super::Host;
-use super::files::{BALANCER_FOLDER, quoted};
+use super::files::{BALANCER_FOLDER, SSH_SCRIPT, quoted};
+use super::plan::{DIR, Step};
+use super::rotation::{Rotation, Stage};
 use super::site::Site;
-use crate::cli::SetupArgs;
+use super::update::Update;
+use crate::cli::SiteTask;
 
-/// What a run has changed.
-struct Run<'r> {
-    dir: String,
-    before: Option<&'r Site>,
-    site: &'r Site,
-    changed: &'r [String],
+/// A site that has just been changed needs some seconds to settle.
+const HEALTH: &str = "keyway admin health --wait 120";
+
+/// The options of `apply` that leave the servers alone which `setup` has not installed.
+const OWN_SERVERS: &str = "--within 'rediss://*:638[1-5]'";
+
+/// The options of `apply` with which it neither adds nor removes a server.
+const SAME_SERVERS: &str = "--no-add --within none";
+
+/// A list of steps that is being made.
+pub(super) struct Steps<'s> {
+    update: &'s Update,
+    site: &'s Site,
+    list: Vec<Step>,
+    /// A machine that is leaving or being replaced, so that its health does not count.
+    absent: Option<&'s Host>,
+    /// The machine of the last step. The next check waits for its proxy.
+    last: Option<&'s Host>,
 }
 
-/// What to do, and its commands.
-type Step = (&'static str, Vec<String>);
-
-pub(super) fn text(
-    args: &SetupArgs,
-    before: Option<&Site>,
-    site: &Site,
-    changed: &[String],
-) -> String {
-    let dir = args.dir.to_string_lossy();
-    // A leading dash would make an option, and a colon a host for scp.
-    let prefix = if dir.starts_with('-') || (dir.contains(':') && args.dir.is_relative()) {
-        "./"
-    } else {
-        ""
-    };
-    let dir = quoted(&format!("{prefix}{}", dir.trim_end_matches('/')));
-    if changed.is_empty() {
-        return format!("{dir} is up to date. {dir}/steps.txt has the steps of its last change.\n");
-    }
-    let run = Run { dir, before, site, changed };
-    let mut steps =
-        vec![("Let this shell reach the product", vec![format!(". {}/admin.env", run.dir)])];
-    if let Some(old) = &args.replace {
-        steps.extend(run.replacement(old, &args.hosts));
-    }
-    steps.extend([run.installation(&args.hosts), run.balancer()]);
-    steps.extend(run.keys());
-    steps.push(("Check the result", vec!["keyway admin status".to_owned()]));
-    let numbered = steps.into_iter().filter(|(_, lines)| !lines.is_empty()).zip(1..);
-    let steps = numbered
-        .map(|((title, lines), number)| format!("\n# {number}. {title}\n{}\n", lines.join("\n")));
-    let head = format!(
-        "# {} files in {} are written, for {} machines. Each runs {} servers with up to {} MB.\n",
-        changed.len(),
-        run.dir,
-        site.machines.len(),
-        site.ports().count(),
-        site.memory >> 20
-    );
-    head + &String::from_iter(steps)
+/// What a task has to do besides installing the files that have changed.
+#[derive(Clone, Copy)]
+pub(super) struct Scope {
+    /// The operator may have edited any file.
+    pub(super) installs_all: bool,
+    /// An earlier task may have left the groups unfinished.
+    pub(super) applies_groups: bool,
+    pub(super) upgrades_keyway: bool,
 }
 
-impl Run<'_> {
-    fn has_changed(&self, start: &str) -> bool {
-        self.changed.iter().any(|path| path.starts_with(start))
+fn on_machine(host: &Host, task: &str) -> String {
+    format!("{DIR}/{SSH_SCRIPT} {host} {task}")
+}
+
+fn apply(options: &str) -> String {
+    format!("keyway admin apply {DIR}/groups.toml --yes --wait {options}")
+}
+
+fn joined<'h>(hosts: impl IntoIterator<Item = &'h Host>) -> String {
+    Vec::from_iter(hosts.into_iter().map(Host::as_str)).join(",")
+}
+
+impl<'s> Steps<'s> {
+    pub(super) fn new(update: &'s Update) -> Self {
+        Self { update, site: &update.site, list: Vec::new(), absent: None, last: None }
     }
 
-    fn replacement(&self, old: &Host, new: &[Host]) -> Vec<Step> {
-        let (old_name, mut etcd) = (old.bracketed(), Vec::new());
-        let mut proxy = vec![format!("keyway admin proxies remove {old_name}:11080 --force")];
-        if let Some(new) = self.site.members().find(|host| new.contains(host)).map(Host::bracketed)
-        {
-            // A leader of etcd drops a change of the members while it has older entries to apply.
-            etcd.push(format!(
-                "etcdctl member remove $(etcdctl member list | grep -F //{old_name}:2380 | cut \
-                 -d , -f 1) && for try in 1 2 3; do etcdctl member add {new} --peer-urls \
-                 https://{new}:2380 && break; done"
-            ));
-        }
-        proxy.retain(|_| !new.contains(old));
-        vec![
-            (
-                "This is for a site that has run; otherwise delete its directory, and begin again.\n# Switch the old machine off for good. If `status` still lists its proxy, remove that",
-                proxy,
-            ),
-            ("When the old machine is off for good, replace its member of etcd", etcd),
-        ]
-    }
-
-    /// New machines first, because the others need their member of etcd.
-    fn installation(&self, new: &[Host]) -> Step {
-        let mut hosts =
-            Vec::from_iter(self.site.hosts().filter(|it| self.has_changed(&format!("{it}/"))));
-        hosts.sort_by_key(|host| !new.contains(host));
-        let copy = if hosts.iter().any(|it| it.bracketed().starts_with('[')) {
-            "[$host]"
-        } else {
-            "$host"
-        };
-        let names = Vec::from_iter(hosts.iter().map(ToString::to_string)).join(" ");
-        let line = format!(
-            "for host in {names}; do scp -rp {}/$host {copy}: && ssh -t $host sudo $host/install || break; done",
-            self.dir
-        );
-        let title =
-            "Install the folders. New machines need the packages of Keyway, the servers and etcd";
-        (title, Vec::from_iter((!hosts.is_empty()).then_some(line)))
-    }
-
-    fn balancer(&self) -> Step {
-        let reload = format!(
-            "sudo cp {BALANCER_FOLDER}/* /etc/haproxy/ && sudo systemctl reload-or-restart haproxy"
-        );
-        let line = |host: &Host| {
-            let folder = format!("{}/{BALANCER_FOLDER}", self.dir);
-            match host.ip() == Some(Ipv4Addr::LOCALHOST.into()) {
-                true => format!(
-                    "# Copy {folder} to each machine of the application, and run there: {reload}"
-                ),
-                false => {
-                    format!("scp -rp {folder} {}: && ssh -t {host} '{reload}'", host.bracketed())
-                }
-            }
-        };
-        let hosts = self.site.balancers.iter().filter(|_| self.has_changed(BALANCER_FOLDER));
-        (
-            "Install the settings of HAProxy, which replace its haproxy.cfg",
-            hosts.map(line).collect(),
-        )
-    }
-
-    fn keys(&self) -> Vec<Step> {
-        let (dir, site) = (&self.dir, self.site);
-        let apply = format!("keyway admin apply {dir}/groups.toml --yes --primaries --wait");
-        if let Some(before) = self.before {
-            let restart = format!(
-                "for host in {}; do keyway admin maintenance $host && ssh -t $host sudo systemctl restart 'keyway-server@*' && keyway admin apply {dir}/groups.toml --yes --wait || break; done",
-                Vec::from_iter(site.hosts().map(ToString::to_string)).join(" ")
+    pub(super) fn of_new_site(mut self) -> Vec<Step> {
+        let site = self.site;
+        for host in site.hosts() {
+            self.add(
+                format!("Install {host}"),
+                [on_machine(host, "package"), on_machine(host, "install")],
             );
-            let server_options = |site: &Site| (site.memory, site.program, site.fsync);
-            let restarts = server_options(before) != server_options(site);
-            let has_new_servers = self.changed.iter().any(|path| path.ends_with("/own.key"));
-            let applies = restarts || has_new_servers || self.has_changed("groups.toml");
-            return vec![
-                (
-                    "Restart the servers, one machine after the other",
-                    Vec::from_iter(restarts.then_some(restart)),
-                ),
-                ("Give the servers their roles and keys", Vec::from_iter(applies.then_some(apply))),
-            ];
         }
-        let existing = site.existing.first().and_then(|url| url.parse::<BackendUrl>().ok());
+        self.install_balancers();
+        let all_run = Some(format!("{HEALTH} --with {}", joined(site.hosts())));
         let trust = if site.has_plain_clients {
             String::new()
         } else {
-            format!(", and trust {dir}/ca.crt")
+            format!(", and trust {DIR}/ca.crt")
         };
-        let clients = format!("# They connect to the URL in {dir}/client.url{trust}.");
-        let mut steps = match existing {
-            Some(old) => vec![
-                (
-                    "Serve the keys of the existing server",
-                    vec![format!("keyway admin group add {}", quoted(&old.addr))],
-                ),
-                (
-                    "Switch all applications to Keyway, let them run, and check their commands",
-                    vec![clients, "keyway admin readiness".to_owned()],
-                ),
-                ("Move the keys to the new servers", vec![apply]),
-            ],
-            None => vec![
-                ("Create the groups", vec![apply]),
-                ("Connect the applications", vec![clients]),
-            ],
-        };
-        if let Some(first) = site.hosts().next().filter(|_| !site.is_cache) {
-            let lines = vec![
-                "keyway admin durability on".to_owned(),
-                format!("ssh -t {first} sudo systemctl start keyway-backup"),
-            ];
-            steps.push(("Let writes wait for a replica, and take the first backup", lines));
+        let connection = format!("Applications connect to the URL in {DIR}/client.url{trust}.");
+        let existing = site.existing.first().and_then(|url| url.parse::<BackendUrl>().ok());
+        if let Some(old) = &existing {
+            let serve = format!("keyway admin group ensure {}", quoted(&old.addr));
+            self.add("Serve the keys of the existing server", [serve]).check.clone_from(&all_run);
+            let check = "Let them run, and check their commands with `keyway admin readiness`.";
+            self.pause(
+                "Switch all applications to Keyway",
+                vec![connection.clone(), check.to_owned()],
+            );
         }
-        steps
+        if existing.is_some() {
+            self.add("Move the keys to the new servers", [apply("--primaries")]);
+        } else {
+            self.add("Create the groups", [apply("--primaries")]).check = all_run;
+        }
+        if !site.is_cache
+            && let Some(first) = site.hosts().next()
+        {
+            let commands = ["keyway admin durability on".to_owned(), on_machine(first, "backup")];
+            self.add("Let writes wait for a replica, and take the first backup", commands);
+        }
+        let result = self.check_result();
+        if existing.is_none() {
+            result.notes.push(connection);
+        }
+        self.list
     }
+
+    /// Empty if there is nothing to do.
+    pub(super) fn of_change(
+        mut self,
+        before: &Site,
+        task: &'s SiteTask,
+        scope: Scope,
+    ) -> Vec<Step> {
+        let site = self.site;
+        let old = task.replace.as_ref().or(task.remove.as_ref());
+        self.absent = old;
+        let is_new = |host: &Host| !before.has(host) || old == Some(host);
+        if scope.upgrades_keyway {
+            for host in site.hosts().filter(|host| !is_new(host)) {
+                self.add_for(host, "Upgrade Keyway on", [on_machine(host, "package")]);
+            }
+        }
+        // Before anything leaves, because this fails if the new machine is not ready.
+        for host in site.hosts().filter(|host| is_new(host)) {
+            self.add(format!("Install Keyway on {host}"), [on_machine(host, "package")]);
+        }
+        let leaving = old.filter(|old| !site.has(old));
+        if let Some(old) = leaving {
+            self.install_balancers();
+            self.take_out(old);
+        }
+        // The member of etcd comes first, because the others have none to spare until it runs.
+        let joins =
+            |host: &Host| site.has_member(host) && (is_new(host) || !before.has_member(host));
+        let mut hosts: Vec<&Host> = site.hosts().collect();
+        hosts.sort_by_key(|host| (!joins(host), !is_new(host)));
+        for host in hosts {
+            if scope.installs_all || self.update.changes(&format!("{host}/")) {
+                let join = joins(host).then(|| on_machine(host, "join-etcd"));
+                self.add_for(
+                    host,
+                    "Install",
+                    join.into_iter().chain([on_machine(host, "install")]),
+                );
+            }
+        }
+        if leaving.is_none() && (scope.installs_all || self.update.changes(BALANCER_FOLDER)) {
+            self.install_balancers();
+        }
+        if scope.applies_groups || old.is_some() || self.update.changes("groups.toml") {
+            let command = apply(&format!("--primaries {OWN_SERVERS}"));
+            self.add("Give the servers their roles and keys", [command]);
+        }
+        if let Some(old) = leaving {
+            self.add(
+                format!("Stop the servers of {old}, and delete its secrets"),
+                [on_machine(old, "erase")],
+            );
+        }
+        self.absent = None;
+        self.restart(before, task);
+        if !self.list.is_empty() {
+            self.check_result();
+        }
+        self.list
+    }
+
+    /// One stage of a change of secrets. `changing` has those that change.
+    pub(super) fn of_rotation(mut self, changing: &Rotation, upgrades_keyway: bool) -> Vec<Step> {
+        let site = self.site;
+        let stage = site.rotation.as_ref().map(|rotation| rotation.stage);
+        let title = match stage {
+            Some(Stage::Announced) => "Also accept the new secrets on",
+            Some(Stage::Switched) => "Use the new secrets on",
+            None => "Refuse the old secrets on",
+        };
+        let changes_trust = changing.authority.is_some() && stage != Some(Stage::Switched);
+        for host in site.hosts() {
+            let mut commands = Vec::new();
+            if upgrades_keyway {
+                commands.push(on_machine(host, "package"));
+            }
+            commands.push(on_machine(host, "install"));
+            if changing.server_password.is_some() {
+                commands.push(on_machine(host, "passwords"));
+            }
+            // It only reads the authorities when it starts.
+            if changes_trust && site.has_member(host) {
+                commands.push(on_machine(host, "restart etcd"));
+            }
+            self.add_for(host, title, commands);
+        }
+        if changes_trust {
+            self.install_balancers();
+        }
+        self.check_result();
+        if stage == Some(Stage::Announced) && changing.concerns_others() {
+            self.pause("Give the new secrets to all other programs", self.new_secrets(changing));
+        }
+        self.list
+    }
+
+    fn new_secrets(&self, new: &Rotation) -> Vec<String> {
+        let mut notes = Vec::new();
+        if new.client_password.is_some() {
+            notes.push(format!("Applications need the new password in {DIR}/client.url."));
+        }
+        if new.authority.is_some() && !self.site.has_plain_clients {
+            notes.push(format!("Applications must trust both authorities in {DIR}/ca.crt."));
+        }
+        if new.authority.is_some() && self.site.balancers.iter().any(is_on_each_application) {
+            notes.push(format!("Each HAProxy needs the new files in {DIR}/{BALANCER_FOLDER}."));
+        }
+        if new.authority.is_some() || new.admin_password.is_some() {
+            notes.push(format!("Prometheus needs {DIR}/prometheus.yml and {DIR}/ca.crt."));
+        }
+        notes.push(
+            "The next steps lock out each program that still has the old secrets.".to_owned(),
+        );
+        notes
+    }
+
+    /// Stops what a machine runs besides its servers, which keep their keys until these have moved.
+    fn take_out(&mut self, old: &'s Host) {
+        let remove = format!(
+            "keyway admin proxies remove {} --force --if-listed",
+            quoted(&format!("{}:11080", old.bracketed()))
+        );
+        let check = self.check(None);
+        let title = format!(
+            "Stop Keyway and etcd on {old}. If it does not answer, it must be switched off for good"
+        );
+        self.add(title, [on_machine(old, "leave"), remove]).check = Some(check);
+    }
+
+    fn restart(&mut self, before: &Site, task: &'s SiteTask) {
+        let server_options = |site: &Site| (site.memory, site.program, site.fsync);
+        let mut tasks = Vec::new();
+        if task.upgrade {
+            tasks.push("upgrade");
+        }
+        if task.restart {
+            tasks.push("restart servers etcd keyway");
+        } else if task.upgrade {
+            tasks.push("restart servers etcd");
+        } else if server_options(before) != server_options(self.site) {
+            tasks.push("restart servers");
+        }
+        let mut has_stopped_servers = false;
+        for host in self.site.hosts() {
+            let is_rebooted = task.reboot.as_ref() == Some(host);
+            let (title, tasks) =
+                if is_rebooted { ("Reboot", &["reboot"][..]) } else { ("Restart", &tasks[..]) };
+            if tasks.is_empty() {
+                continue;
+            }
+            let mut commands = vec![format!("keyway admin maintenance {host}")];
+            commands.extend(tasks.iter().map(|task| on_machine(host, task)));
+            self.add_for(host, title, commands);
+            self.add(format!("Wait until {host} has all keys"), [apply(SAME_SERVERS)]);
+            has_stopped_servers = true;
+        }
+        if has_stopped_servers {
+            let check = self.check(None);
+            let command = apply(&format!("--primaries {SAME_SERVERS}"));
+            self.add("Return to the listed primaries", [command]).check = Some(check);
+        }
+    }
+
+    fn install_balancers(&mut self) {
+        let (local, remote): (Vec<&Host>, Vec<&Host>) =
+            self.site.balancers.iter().partition(|host| is_on_each_application(host));
+        let commands = remote.into_iter().map(|host| on_machine(host, "balancer"));
+        let step = self.add("Install the settings of HAProxy", commands);
+        if !local.is_empty() {
+            step.notes.push(format!(
+                "For each machine of the application, run: {DIR}/{SSH_SCRIPT} HOST balancer"
+            ));
+        }
+    }
+
+    fn check_result(&mut self) -> &mut Step {
+        let check = format!("{HEALTH} --with {}", joined(self.site.hosts()));
+        let step = self.add("Check the result", ["keyway admin status".to_owned()]);
+        step.check = Some(check);
+        step
+    }
+
+    /// The check that all machines but `next` are healthy. That one may be broken: its step can be the repair.
+    fn check(&self, next: Option<&Host>) -> String {
+        let mut excepted: Vec<&Host> = self.absent.into_iter().chain(next).collect();
+        excepted.dedup();
+        let mut check = HEALTH.to_owned();
+        if let Some(last) = self.last.filter(|last| Some(*last) != next) {
+            check.extend([" --with ", last.as_str()]);
+        }
+        if !excepted.is_empty() {
+            check.extend([" --except ", &joined(excepted)]);
+        }
+        check
+    }
+
+    /// Adds a step that may disturb one machine.
+    fn add_for(&mut self, host: &'s Host, title: &str, commands: impl IntoIterator<Item = String>) {
+        let check = self.check(Some(host));
+        self.add(format!("{title} {host}"), commands).check = Some(check);
+        self.last = Some(host);
+    }
+
+    fn pause(&mut self, title: &str, notes: Vec<String>) {
+        let step = self.add(title, []);
+        step.notes = notes;
+        step.is_pause = true;
+    }
+
+    fn add(
+        &mut self,
+        title: impl Into<String>,
+        commands: impl IntoIterator<Item = String>,
+    ) -> &mut Step {
+        let commands = commands.into_iter().collect();
+        self.list.push_mut(Step { title: title.into(), commands, ..Step::default() })
+    }
+}
+
+/// Whether this address stands for an HAProxy on each machine of the application.
+fn is_on_each_application(balancer: &Host) -> bool {
+    balancer.ip() == Some(Ipv4Addr::LOCALHOST.into())
 }

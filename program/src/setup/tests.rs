@@ -1,3 +1,6 @@
+mod etcd_members;
+mod tasks;
+
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -65,7 +68,8 @@ impl Scene {
         self.run(line).unwrap();
         let changed =
             self.files().into_iter().filter(|(name, text)| before.get(name) != Some(text));
-        changed.map(|it| it.0).filter(|it| it != "site.toml" && it != "steps.txt").collect()
+        let records = ["site.toml", "steps.json", "steps.txt"];
+        changed.map(|(name, _)| name).filter(|name| !records.contains(&name.as_str())).collect()
     }
 }
 
@@ -107,7 +111,7 @@ fn a_later_run_changes_only_what_it_must() {
         ["a/etc/keyway/own.crt", "admin.crt", "b/etc/keyway/own.crt", "c/etc/keyway/own.crt"];
     assert_eq!(scene.changes("--renew"), certificates);
     let others = Vec::from_iter(scene.changes("d").into_iter().filter(|it| !it.starts_with("d/")));
-    assert_eq!(others, ["groups.toml", "load_balancer/haproxy.cfg"]);
+    assert_eq!(others, ["groups.toml", "load_balancer/haproxy.cfg", "prometheus.yml"]);
     assert!(scene.read("groups.toml").ends_with(
         "[\"rediss://c:6381\", \"rediss://d:6382\"],\n    [\"rediss://d:6381\", \
          \"rediss://a:6382\"],\n]\n"
@@ -115,31 +119,18 @@ fn a_later_run_changes_only_what_it_must() {
     assert!(scene.read("d/etc/keyway/server.conf").contains("maxmemory 2147483648"));
     assert!(!scene.path("d/etc/keyway/etcd.yml").exists());
 
-    assert!(!scene.run("e --replace d").unwrap().contains("etcdctl"));
+    assert!(!scene.run("e --replace d").unwrap().contains("join-etcd"));
+    assert!(!scene.path("d").exists());
     assert!(scene.read("a/etc/keyway/etcd.yml").contains("state: new"));
     let (key, steps) = (scene.read("b/etc/keyway/own.key"), scene.run("b --replace b").unwrap());
     assert!(
-        steps.contains("member add b")
+        steps.contains("on_machine b join-etcd")
             && steps.contains("apply")
             && !steps.contains("proxies remove"),
         "{steps}"
     );
     assert!(scene.read("b/etc/keyway/etcd.yml").contains("state: existing"));
     assert_ne!(scene.read("b/etc/keyway/own.key"), key);
-}
-
-#[test]
-fn a_member_that_etcd_has_dropped_is_added_again() {
-    let steps = Scene::new("a b c").run("d --replace c").unwrap();
-    let line = steps.lines().find(|line| line.starts_with("etcdctl")).unwrap();
-    for (dropped, adds, success) in [(0, 1, true), (1, 2, true), (3, 3, false)] {
-        let etcd = format!(
-            "n=0; etcdctl() {{ [ $2 != add ] || {{ echo $3; [ $((n += 1)) -gt {dropped} ]; }}; }}"
-        );
-        let done = std::process::Command::new("sh").arg("-c").arg(etcd + "\n" + line).output();
-        let done = done.unwrap();
-        assert_eq!((done.stdout, done.status.success()), (b"d\n".repeat(adds), success));
-    }
 }
 
 #[test]
@@ -151,7 +142,7 @@ fn an_edit_stays_until_its_file_has_to_change_and_then_needs_consent() {
     let before = scene.files();
     assert!(scene.run("--memory 2gb").unwrap_err().contains(name));
     assert_eq!(scene.files(), before);
-    assert!(scene.run("--memory 2gb --yes").unwrap().contains("systemctl restart"));
+    assert!(scene.run("--memory 2gb --yes").unwrap().contains("a restart servers"));
     assert_eq!(scene.read(&format!("{name}.edited")), "edited");
     assert!(scene.read(name).contains("maxmemory 2147483648"));
 }
@@ -318,7 +309,7 @@ fn a_server_with_an_append_only_file_starts_parked() {
 #[test]
 fn the_choice_of_fsync_is_kept_and_restarts_the_servers() {
     let scene = Scene::new("a b c");
-    assert!(scene.run("--fsync always").unwrap().contains("systemctl restart 'keyway-server@*'"));
+    assert!(scene.run("--fsync always").unwrap().contains("a restart servers"));
     scene.run("d").unwrap();
     let settings = "\nappendfsync always\nno-appendfsync-on-rewrite no\nio-threads 1\n";
     assert!(scene.read("d/etc/keyway/server.conf").contains(settings));
@@ -341,6 +332,10 @@ fn a_mistake_changes_nothing() {
         ("d e --replace a", "exactly one"),
         ("d --replace e", "no machine e"),
         ("b --replace a", "has b already"),
+        ("--remove a", "3 to 100 machines"),
+        ("--reboot e", "no machine e"),
+        ("--package Cargo.toml", "no Debian package"),
+        ("--rotate=servers --client-password secret", "needs --rotate=clients"),
         ("--cache", "no cache"),
         ("--client-password secret", "for a new site"),
         ("--no-client-tls", "for a new site"),

@@ -17,3 +17,4 @@ client-transport-security: &certificates
   trusted-ca-file: /etc/keyway/ca.crt
   client-cert-auth: true
 peer-transport-security: *certificates
+@ANY_SOURCE@
