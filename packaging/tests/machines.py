@@ -1,4 +1,4 @@
-"""Machines with systemd: containers in a private network of loopback addresses, and an operator who reaches them with `ssh` and `scp`."""
+"""Machines with systemd: containers in a private network, and an operator who reaches them with `ssh`."""
 
 import contextlib
 import ctypes
@@ -8,14 +8,13 @@ import signal
 import subprocess
 from pathlib import Path
 
+import debian
 from support import PATIENCE, run, wait_until
 
 SUBNET = "127.77.0."
+SUBNET6 = "fd77::"
 PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 CLONE_NEWNET = 0x40000000
-
-# The machines have no network beyond their own, so they have all packages that the manual installs.
-PACKAGES = ["sudo", "procps", "redis-server", "etcd-server", "haproxy", "restic"]
 
 # nspawn leaves a reboot to its caller, with this status.
 BOOT = """for group in $GROUPS_OF_MACHINE; do echo $$ >$group/cgroup.procs; done
@@ -23,38 +22,43 @@ while "$@"; [ $? = 133 ]; do :; done"""
 
 # A shutdown stops all processes for a moment. If nsenter were the parent, it would stop itself too, for ever, and the
 # machine would wait for it to reap its child. So a shell outside the machine's process namespace is the parent.
-SSH = f"""#!/bin/sh
-[ "$1" != -t ] || shift
-first=$(pgrep --parent "$(pgrep --parent "$(cat "$MACHINES/$1.pid")")") || exit 255
-shift
-exec env --ignore-environment PATH={PATH} nsenter --all --no-fork --target "$first" sh -c 'sh -c "$0"; exit' "cd /root && $*"
+CONSOLE = f"""first=$(pgrep --parent "$(pgrep --parent "$0")") || exit
+exec env --ignore-environment PATH={PATH} nsenter --all --no-fork --target "$first" sh -c 'sh -c "$0"; exit' "cd /root && $1"
 """
 
-SCP = """#!/bin/sh
-[ "$1" != -rp ] || shift
-exec cp -rp "$1" "$MACHINES/${2%:}/root/"
+SSH_SETTINGS = """User keeper
+IdentityFile {dir}/key
+BatchMode yes
+StrictHostKeyChecking no
+UserKnownHostsFile /dev/null
+LogLevel error
 """
 
-
-def make_root(path, packages):
-    """A fresh Debian with systemd."""
-    options = ["--variant=minbase", "--include=" + ",".join(["systemd", "dbus", *packages]), "--quiet"]
-    run("mmdebstrap", *options, "bookworm", path, timeout=1200)
+# The operator's user on each machine.
+USER = """useradd --create-home --password '*' keeper
+mkdir /home/keeper/.ssh
+cat >/home/keeper/.ssh/authorized_keys
+echo 'keeper ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/keeper"""
 
 
 def route(number, device):
-    """The commands that give a namespace its address. The local table would keep all loopback addresses to itself."""
+    """The commands that give a namespace its addresses. The local table would keep all loopback addresses to itself.
+
+    As with temporary addresses, connections with IPv6 come from another address than the one that the site knows.
+    """
     return f"""echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet
         ip link set lo up; ip link set {device} up
         ip address add {SUBNET}{number}/24 dev {device} scope global
-        ip route add table local {SUBNET}0/24 dev {device} src {SUBNET}{number}"""
+        ip route add table local {SUBNET}0/24 dev {device} src {SUBNET}{number}
+        ip address add {SUBNET6}{number}/64 dev {device} nodad preferred_lft 0
+        ip address add {SUBNET6}1:{number}/64 dev {device} nodad"""
 
 
 class Machines:
     """The thread of the test joins their network, as number 9. `hosts` has the number of each name."""
 
-    def __init__(self, case, template, hosts):
-        self.case, self.template, self.numbers, self.dir = case, template, hosts, case.dir / "machines"
+    def __init__(self, case, hosts):
+        self.case, self.template, self.numbers, self.dir = case, debian.template(case), hosts, case.dir / "machines"
         self.dir.mkdir()
         # By host: how it is started, and the shell that runs it.
         self.starts, self.shells = {}, {}
@@ -63,19 +67,45 @@ class Machines:
         assert library.unshare(CLONE_NEWNET) == 0, "a private network needs root"
         case.addCleanup(library.setns, outside, CLONE_NEWNET)
         run("sh", "-ec", "ip link add switch type bridge\n" + route(9, "switch"))
-        names = [f"{SUBNET}{number} {host}\n" for host, number in hosts.items() if not host.startswith(SUBNET)]
-        (self.dir / "hosts").write_text("127.0.0.1 localhost\n" + "".join(names))
-        for name, text in {"ssh": SSH, "scp": SCP}.items():
-            (self.dir / name).write_text(text)
+        self.names = {host: number for host, number in hosts.items() if not host.startswith((SUBNET, SUBNET6))}
+        self.write_names()
+        run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.dir / "key")
+        (self.dir / "ssh_config").write_text(SSH_SETTINGS.format(dir=self.dir))
+        for name in ("ssh", "scp"):
+            (self.dir / name).write_text(f'#!/bin/sh\nexec /usr/bin/{name} -F {self.dir}/ssh_config "$@"\n')
             (self.dir / name).chmod(0o755)
+
+    def write_names(self):
+        """As in Debian, a machine's own name is a loopback address."""
+
+        def hosts_file(own):
+            lines = [f"{'127.0.1.1' if host == own else SUBNET + str(number)} {host}\n" for host, number in self.names.items()]
+            return "127.0.0.1 localhost\n" + "".join(lines)
+
+        (self.dir / "hosts").write_text(hosts_file(None))
+        for host in self.numbers:
+            if (self.dir / host).exists():
+                (self.dir / host / "etc/hosts").write_text(hosts_file(host))
+
+    def forget_name(self, host):
+        del self.names[host]
+        self.write_names()
+
+    def use_package(self, package):
+        """The operator has this package, and its program."""
+        shutil.copy(package, self.case.dir)
+        shutil.rmtree(self.dir / "package", ignore_errors=True)
+        run("dpkg-deb", "--extract", package, self.dir / "package")
+        (self.dir / "keyway").unlink(missing_ok=True)
+        (self.dir / "keyway").symlink_to(self.dir / "package/usr/bin/keyway")
 
     def erase(self, host):
         """Gives a machine that is off the files of a fresh Debian."""
-        number, root = self.numbers[host], self.dir / host
+        root = self.dir / host
         shutil.rmtree(root, ignore_errors=True)
         run("cp", "--archive", self.template, root)
-        # As in Debian, the machine's own name is a loopback address.
-        (root / "etc/hosts").write_text((self.dir / "hosts").read_text().replace(f"{SUBNET}{number} ", "127.0.1.1 "))
+        self.write_names()
+        run("chroot", root, "sh", "-ec", USER, input=(self.dir / "key.pub").read_text())
         (root / "etc/machine-id").write_text("")
         (root / "etc/hostname").write_text("localhost\n")
 
@@ -94,13 +124,11 @@ class Machines:
         self.switch_on(host)
         self.case.addCleanup(self.keep_journal, host)
         self.wait_started(host)
-        return lambda: self.cut_power(host)
 
     def switch_on(self, host):
         """Starts a machine that is off, with the files that it has."""
         run("ip", "link", "set", f"port{self.numbers[host]}", "up")
         self.shells[host] = self.starts[host]()
-        (self.dir / f"{host}.pid").write_text(str(self.shells[host].pid))
         self.case.addCleanup(self.cut_power, host)
 
     def control_groups(self, number):
@@ -134,16 +162,20 @@ class Machines:
         self.case.start(f"journal of {host}", "journalctl", "--directory", self.dir / host / "var/log/journal", "--output=short").wait()
 
     def wait_started(self, host):
-        wait_until(f"{host} has started", lambda: self.ssh(host, "systemctl is-active multi-user.target"))
+        wait_until(f"{host} has started", lambda: self.console(host, "systemctl is-active multi-user.target"))
 
-    def ssh(self, host, line):
-        return self.shell(f"ssh {host} \"$1\"", line)
+    def console(self, host, line):
+        """Runs a command as root, without the network."""
+        return run("sh", "-c", CONSOLE, str(self.shells[host].pid), line, stdin=subprocess.DEVNULL, timeout=4 * PATIENCE)
 
-    def shell(self, script, *arguments):
-        """Runs commands of the operator, of which none may fail."""
-        variables = {"PATH": f"{self.dir}:{PATH}", "MACHINES": str(self.dir), "HOME": str(self.case.dir)}
-        strict = f'mount --bind "$MACHINES/hosts" /etc/hosts\n[ ! -e site/admin.env ] || . site/admin.env\n{script}'
+    def operator(self, script):
+        """The arguments and options of a process that runs commands of the operator, of which none may fail."""
+        variables = {"PATH": f"{self.dir}:{PATH}", "HOME": str(self.case.dir)}
         # `set -e` ignores a failure before `&&`.
-        guard = 'for name in ssh scp keyway; do eval "$name() { command $name \\"\\$@\\" || exit; }"; done\n'
-        options = {"cwd": self.case.dir, "env": variables, "stdin": subprocess.DEVNULL, "timeout": 4 * PATIENCE}
-        return run("unshare", "--mount", "bash", "-ec", guard + strict, "bash", *arguments, **options)
+        guard = 'for name in ssh scp keyway; do eval "$name() { command $name \\"\\$@\\" || exit; }"; done'
+        start = f"mount --bind {self.dir}/hosts /etc/hosts\n[ ! -e site/admin.env ] || . site/admin.env"
+        return ["unshare", "--mount", "bash", "-ec", f"{guard}\n{start}\n{script}"], {"cwd": self.case.dir, "env": variables}
+
+    def shell(self, script):
+        command, options = self.operator(script)
+        return run(*command, stdin=subprocess.DEVNULL, timeout=4 * PATIENCE, **options)

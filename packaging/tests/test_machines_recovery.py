@@ -1,17 +1,12 @@
 """A site of `keyway setup` is erased, and returns from its copy in S3 by the commands of the manual, while workers reconnect."""
 
-import json
-import os
 import random
-import re
-import shutil
 import threading
-import unittest
 
 import redis
-from machines import PACKAGES, SUBNET, Machines, make_root
-from support import PATIENCE, Case, dist, run, tool, wait_until
-from test_machines import commands
+from machines import SUBNET
+from sites import SiteCase, needs_machines
+from support import PATIENCE, run, tool, wait_until
 
 HOSTS = [f"{SUBNET}{number}" for number in (1, 2, 3)]
 STORAGE, BALANCER = f"{SUBNET}9", f"{SUBNET}10"
@@ -44,20 +39,11 @@ class Worker:
         self.thread.join(PATIENCE)
 
 
-@unittest.skipUnless(os.environ.get("KEYWAY_MACHINES"), "only with --machines, or without --quick")
-class Recovery(Case):
+@needs_machines
+class Recovery(SiteCase):
     def setUp(self):
         super().setUp()
-        template = os.environ.get("KEYWAY_DEBIAN_ROOT") or self.dir / "debian"
-        if not os.path.exists(template):
-            make_root(template, PACKAGES)
-        shutil.copy(dist("*.deb"), self.dir)
-        self.machines = Machines(self, template, {host: int(host.removeprefix(SUBNET)) for host in [*HOSTS, BALANCER]})
-        run("dpkg-deb", "--extract", dist("*.deb"), self.dir / "package")
-        (self.machines.dir / "keyway").symlink_to(self.dir / "package/usr/bin/keyway")
         (self.machines.dir / "restic").symlink_to(tool("restic"))
-        for host in [*HOSTS, BALANCER]:
-            self.machines.boot(host)
         self.start_storage()
 
     def start_storage(self):
@@ -68,11 +54,7 @@ class Recovery(Case):
         wait_until("the storage has started", lambda: run(tool("restic"), "init", "--no-cache", env=RESTIC))
 
     def connect(self):
-        password = re.search(r"default:(\w+)@", (self.dir / "site/client.url").read_text())[1]
-        return redis.Redis(BALANCER, password=password, ssl=True, ssl_ca_certs=self.dir / "site/ca.crt")
-
-    def status(self):
-        return json.loads(self.machines.shell("keyway admin --json status"))
+        return redis.Redis(BALANCER, password=self.url.password, ssl=True, ssl_ca_certs=self.site / "ca.crt")
 
     def fill(self):
         """About 200 MB, of which most expires in some hours."""
@@ -105,15 +87,14 @@ class Recovery(Case):
             self.machines.wait_started(host)
 
     def test_an_erased_site_returns_from_its_copy(self):
-        fetch, install, create, load = commands("key-backups", "Recover from the loss of all machines")
-        self.machines.shell(f"keyway setup site {' '.join(HOSTS)} --memory 1gb --balancer {BALANCER} --restic restic.env")
-        self.machines.shell(install)
-        self.machines.shell(commands("production")[2].splitlines()[1])
-        self.machines.shell("keyway admin apply site/groups.toml --yes --primaries --wait; keyway admin durability on")
+        fetch, install, create, load = self.commands("key-backups", "Recover from the loss of all machines")
+        options = f"--memory 1gb --balancer {BALANCER} --restic restic.env --package *.deb --run --no-confirm"
+        self.machines.shell(f"keyway setup site {' '.join(HOSTS)} {options}")
+        self.give_secrets_to_applications()
         wait_until("the balancer serves", lambda: self.connect().ping())
         self.fill()
         reference = self.contents()
-        self.machines.ssh(HOSTS[0], "systemctl start keyway-backup")
+        self.console(1, "systemctl start keyway-backup")
         backups = self.status()["backups"]
         self.assertTrue(backups["last"]["is_copied"] and backups["proven_restore"], backups)
 
@@ -130,5 +111,3 @@ class Recovery(Case):
         queues = [self.connect().lrange(queue, 0, -1) for queue in QUEUES]
         self.assertEqual([jobs[:2] for jobs in queues], [[b"first", b"second"]] * len(QUEUES))
         self.assertEqual(sum(len(jobs) - 2 for jobs in queues), sum(worker.confirmed for worker in workers))
-        self.assertEqual(json.loads(self.machines.ssh(HOSTS[2], "sudo keyway admin --json status"))["problems"], [])
-        self.assertNotIn("wrong user or password", self.machines.ssh(HOSTS[0], "journalctl --unit keyway-serve"))

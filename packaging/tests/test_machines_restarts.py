@@ -9,15 +9,14 @@ import json
 import os
 import random
 import re
-import shutil
 import threading
 import time
-import unittest
 
 import redis
-from machines import PACKAGES, SUBNET, Machines, make_root
+from machines import SUBNET, Machines
 from redis.backoff import NoBackoff
 from redis.retry import Retry
+from sites import needs_machines
 from support import PATIENCE, ROOT, Case, dist, run, wait_until
 
 HOSTS = [f"{SUBNET}{number}" for number in (1, 2, 3)]
@@ -62,24 +61,17 @@ class Writers:
             thread.join(PATIENCE)
 
 
-@unittest.skipUnless(os.environ.get("KEYWAY_MACHINES"), "only with --machines, or without --quick")
+@needs_machines
 class Restarts(Case):
     def install(self, *options):
-        template = os.environ.get("KEYWAY_DEBIAN_ROOT") or self.dir / "debian"
-        if not os.path.exists(template):
-            make_root(template, PACKAGES)
         self.random = random.Random(os.environ.get("KEYWAY_CHAOS_SEED", "1"))
-        self.machines = Machines(self, template, {host: number for number, host in enumerate(HOSTS, 1)})
-        run("dpkg-deb", "--extract", dist("*.deb"), self.dir / "package")
-        (self.machines.dir / "keyway").symlink_to(self.dir / "package/usr/bin/keyway")
-        self.machines.shell(f"keyway setup site {' '.join([*HOSTS, *options])}")
+        self.machines = Machines(self, {host: number for number, host in enumerate(HOSTS, 1)})
+        self.machines.use_package(dist("*.deb"))
         for place, host in enumerate(HOSTS):
             self.machines.boot(host)
+            self.machines.console(host, "systemctl mask redis-server && apt-get update && apt-get install -y redis-server")
             self.install_servers(self.machines.dir / host, place)
-            shutil.copy(dist("*.deb"), self.machines.dir / host / "root/keyway.deb")
-            self.machines.ssh(host, "systemctl disable --now redis-server etcd haproxy && apt install -y ./keyway.deb")
-            self.machines.shell(f"scp -rp site/{host} {host}: && ssh {host} {host}/install")
-        self.machines.shell("keyway admin apply site/groups.toml --yes --primaries --wait; keyway admin durability on")
+        self.machines.shell(f"keyway setup site {' '.join([*HOSTS, *options])} --package *.deb --run --no-confirm")
         self.wait_healed()
 
     def install_servers(self, root, place):
@@ -122,7 +114,7 @@ class Restarts(Case):
         for place, host in enumerate(self.random.sample(HOSTS, len(HOSTS))):
             if place > 0:
                 time.sleep(self.random.choice([0, self.random.uniform(0, 10)]))
-            self.machines.ssh(host, "systemctl poweroff --no-block")
+            self.machines.console(host, "systemctl poweroff --no-block")
         for host in HOSTS:
             self.machines.shells[host].wait(4 * PATIENCE)
 
