@@ -310,6 +310,8 @@ class Ipv6(Tasks):
 class Cache(Tasks):
     def test_it_keeps_its_keys_in_planned_changes(self):
         self.create("--cache")
+        second = f"keyway setup second {' '.join(self.host(number) for number in (1, 2, 3))} --run"
+        self.assertIn("belongs to another site", self.attempt(second)[1])
         self.reboot()
         self.run_task("keyway setup site --memory 2gb --run")
         self.run_task("keyway setup site --rotate=servers --run")

@@ -20,6 +20,7 @@
 //! | `settings_text.rs` | reads a settings file as its program does                        |
 //! | `steps.rs`         | the commands of each task                                        |
 //! | `plan.rs`          | a list of steps, with its progress                               |
+//! | `messages.rs`      | the texts around that list                                       |
 //! | `runner.rs`        | executes that list                                               |
 
 mod certificates;
@@ -27,6 +28,7 @@ mod directory;
 mod edits;
 mod files;
 mod host;
+mod messages;
 mod passwords;
 mod plan;
 mod restic;
@@ -43,4 +45,4 @@ mod update;
 pub(crate) use self::host::Host;
 pub(crate) use self::rotation::Rotated;
 pub(crate) use self::site::{Fsync, Program};
-pub(crate) use self::task::run;
+pub(crate) use self::task::{PASSWORD_VARIABLE, run};

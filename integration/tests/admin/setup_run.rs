@@ -42,6 +42,10 @@ impl Operator {
         self.write("answer", answer);
         let mut command = integration::proxy::command(home);
         command.env("HOME", home).env("PATH", format!("{}:/usr/bin:/bin", home.display()));
+        // They must not make each command a new task.
+        command
+            .env("KEYWAY_SETUP_CLIENT_PASSWORD", "first")
+            .env("KEYWAY_SETUP_EXISTING", "127.83.0.9:1");
         command.args(["setup", "site"]).args(line.split_whitespace());
         let output = command.stdin(fs::File::open(home.join("answer")).unwrap()).output().unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();
@@ -60,8 +64,8 @@ fn nothing_changes_without_consent() {
     let operator = Operator::new();
     let before = operator.read("site/site.toml");
     operator.check_failure("--renew --run", "y\n", "were only printed");
-    operator.check_failure("--renew --run --abandon", "n\n", "nothing was changed");
-    operator.check_failure("--renew --run --abandon", "", "--no-confirm");
+    operator.check_failure("--renew --run --done", "n\n", "nothing was changed");
+    operator.check_failure("--renew --run --done", "", "--no-confirm");
     assert_eq!((operator.read("site/site.toml"), operator.read("tasks")), (before, String::new()));
 }
 
@@ -80,7 +84,7 @@ mod smoke {
         operator.write("down", "");
         // `keyway admin status` finds no dashboard.
         operator.check_failure(line, "y\n", "step 4 has failed");
-        let last = operator.setup(&format!("{line} --skip --no-confirm"), "").unwrap();
+        let last = operator.setup("--run --no-health-checks --skip --no-confirm", "").unwrap();
         assert!(last.ends_with("The task is finished.\n"), "{last}");
 
         let tasks = operator.read("tasks");

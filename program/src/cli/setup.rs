@@ -7,7 +7,7 @@ use clap::{ArgMatches, Args};
 
 use super::settings::usage_error_of;
 use super::values;
-use crate::setup::{Fsync, Host, Program, Rotated};
+use crate::setup::{Fsync, Host, PASSWORD_VARIABLE, Program, Rotated};
 
 /// Create and maintain a site of three or more machines
 ///
@@ -36,7 +36,7 @@ pub(crate) struct SetupArgs {
 }
 
 /// What a run of `keyway setup` changes.
-#[derive(Args, Debug, Default, PartialEq)]
+#[derive(Args, Clone, Debug, Default, PartialEq)]
 #[expect(clippy::struct_excessive_bools, reason = "flags")]
 pub(crate) struct SiteTask {
     /// The IP addresses or names of new machines. The first three get etcd
@@ -69,9 +69,9 @@ pub(crate) struct SiteTask {
     /// HAProxy on each machine of the application]
     #[arg(long, value_name = "HOST")]
     pub(crate) balancer: Vec<Host>,
-    /// The password that the applications have today, for a new site, or their next one with --rotate; prefer the variable. Empty: they have none [default: a random one]
+    /// The password that the applications have today, for a new site; prefer the variable. With --rotate, the flag gives their next one. Empty: they have none [default: a random one]
     #[arg(long, value_name = "PASSWORD")]
-    #[arg(env = "KEYWAY_SETUP_CLIENT_PASSWORD", hide_env_values = true)]
+    #[arg(env = PASSWORD_VARIABLE, hide_env_values = true)]
     pub(crate) client_password: Option<String>,
     /// Applications connect without TLS, as they do today. For a new site; all other connections keep TLS
     #[arg(long)]
@@ -116,17 +116,23 @@ pub(crate) struct Execution {
     #[arg(long, requires = "run")]
     pub(crate) no_confirm: bool,
     /// The applications have switched to the new address or secrets: go on with the next steps
-    #[arg(long = "continue", conflicts_with = "abandon")]
+    #[arg(long = "continue", conflicts_with_all = ["supersede", "done", "undo"])]
     pub(crate) continues: bool,
     /// Leave out the command that has failed, because you have done its work
-    #[arg(long, requires = "run", conflicts_with = "abandon")]
+    #[arg(long, requires = "run", conflicts_with_all = ["supersede", "done"])]
     pub(crate) skip: bool,
     /// Go on even if the site is not healthy, for example because its certificates have expired
     #[arg(long, requires = "run")]
     pub(crate) no_health_checks: bool,
-    /// Give up the remaining steps of the last task, or declare that you have run them yourself
-    #[arg(long)]
-    pub(crate) abandon: bool,
+    /// Begin this task although the last one is not finished. It takes over the remaining work
+    #[arg(long, conflicts_with_all = ["done", "undo"])]
+    pub(crate) supersede: bool,
+    /// You have run the remaining steps of the last task yourself
+    #[arg(long, conflicts_with = "undo")]
+    pub(crate) done: bool,
+    /// Take back the last task, of which no step has changed a machine
+    #[arg(long, conflicts_with_all = ["run", "package"])]
+    pub(crate) undo: bool,
 }
 
 /// Words that would follow a switch such as `--cache` if it took a value.

@@ -131,7 +131,6 @@ pub(super) fn of(site: &Site, root: &str) -> Result<Files> {
         ("ETCD", list(members(|host| format!("{host}:2379")))),
         ("ETCD_URLS", joined(|host| format!("https://{host}:2379"))),
         ("ETCD_PEERS", joined(|host| format!("{host}=https://{host}:2380"))),
-        ("ANY_SOURCE", if site.has_failover_settings() { ANY_SOURCE } else { "" }.to_owned()),
         ("ETCD_STATE", if site.has_replaced_member { "existing" } else { "new" }.to_owned()),
     ]));
     let with_paths = |quote: fn(&str) -> String| {
@@ -213,7 +212,7 @@ fn further_secrets(site: &Site) -> String {
     if !site.read_token.is_empty() {
         secrets.push(("admin_read_token", Some(&site.read_token)));
     }
-    if let Some(rotation) = &site.rotation {
+    if let Some(rotation) = site.second_secrets() {
         secrets.extend([
             ("second_server_password", rotation.server_password.as_ref()),
             ("second_client_password", rotation.client_password.as_ref()),
@@ -302,7 +301,7 @@ fn of_machine(
     let restic = if restic_variables.is_some() { " restic" } else { "" };
     let mut before_start = if site.is_cache { WITHOUT_SNAPSHOT } else { PARKED_START }.to_owned();
     let mut variables = values.fill(template!("server.env"));
-    if let Some(second) = site.rotation.as_ref().and_then(|other| other.server_password.as_ref()) {
+    if let Some(second) = site.second_secrets().and_then(|other| other.server_password.as_ref()) {
         before_start += SECOND_PASSWORD;
         variables.extend(["SECOND_PASSWORD=", second, "\n"]);
     }
@@ -325,7 +324,6 @@ fn of_machine(
         ("etc/systemd/system/keyway-backup.service.d/setup.conf", template!("keyway-backup.conf")),
     ];
     if has_etcd {
-        templates.push(("etc/keyway/etcd.yml", template!("etcd.yml")));
         templates
             .push(("etc/systemd/system/keyway-etcd.service", template!("keyway-etcd.service")));
     }
@@ -339,6 +337,10 @@ fn of_machine(
         ("etc/keyway/own.crt", identity.certificate.clone()),
         ("etc/keyway/own.key", identity.key.clone()),
     ];
+    if has_etcd {
+        let further = if site.has_failover_settings() { ANY_SOURCE } else { "" };
+        others.push(("etc/keyway/etcd.yml", values.fill(template!("etcd.yml")) + further));
+    }
     if let Some(variables) = restic_variables {
         others.push(("etc/keyway/backup.env", restic::environment(variables, &site.name)));
     }

@@ -1,11 +1,11 @@
 //! The steps of a task, and how far `--run` has got. The same list is printed, executed and stored. Pure.
 
-use std::fmt::Write as _;
 use std::path::Path;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
+use super::Host;
 use super::directory::checksum;
 use super::files::quoted;
 use super::site::Site;
@@ -17,7 +17,7 @@ pub(super) const DIR: &str = "{dir}";
 pub(super) const ENVIRONMENT: &str = ". {dir}/admin.env";
 
 /// The content of `steps.json`.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Plan {
     /// Identifies the arguments of the task, so that its repetition is recognized.
     pub(super) request: String,
@@ -32,6 +32,31 @@ pub(super) struct Plan {
     pub(super) next: Option<Position>,
     /// That command has begun, and has not ended.
     pub(super) is_running: bool,
+    /// The state before the task, until a command has changed a machine.
+    pub(super) undo: Option<Box<Undo>>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Undo {
+    pub(super) site: Site,
+    /// The task that this one has superseded.
+    pub(super) plan: Option<Plan>,
+}
+
+/// Work that does not follow from the files of the site. A task that supersedes another one inherits it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Duty {
+    InstallKeyway(Host),
+    JoinEtcd(Host),
+    /// The machine is not in the site any more, but may still run.
+    Retire(Host),
+    RestartServers,
+    /// The steps of a new site.
+    ServeExisting,
+    SwitchApplications,
+    CreateGroups,
+    ProtectKeys,
 }
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
@@ -51,6 +76,7 @@ pub(super) struct Step {
     pub(super) notes: Vec<String>,
     /// The next steps wait for that work, and need `--continue`.
     pub(super) is_pause: bool,
+    pub(super) duty: Option<Duty>,
 }
 
 /// The path of the directory as one word of a shell.
@@ -86,6 +112,7 @@ impl Plan {
             steps,
             next: None,
             is_running: false,
+            undo: None,
         })
     }
 
@@ -102,23 +129,23 @@ impl Plan {
         self.current() >= self.steps.len()
     }
 
+    pub(super) fn open_duties(&self) -> Vec<Duty> {
+        self.steps.iter().skip(self.current()).filter_map(|step| step.duty.clone()).collect()
+    }
+
     /// Whether `--run` has stopped for the work of the operator.
     pub(super) fn is_paused(&self) -> bool {
         self.next.is_some() && self.steps.get(self.current()).is_some_and(|step| step.is_pause)
     }
 
     /// The remaining steps, as a script.
-    pub(super) fn text(&self, dir: &DirWord) -> Result<String> {
-        let mut text = format!("\n{ENVIRONMENT}\n");
+    pub(super) fn text(&self) -> String {
+        let mut lines = vec![String::new(), ENVIRONMENT.to_owned()];
         for (index, step) in self.steps.iter().enumerate().skip(self.current()) {
-            writeln!(text, "\n# {}. {}", index + 1, step.title)?;
-            for line in step.check.iter().chain(&step.commands) {
-                writeln!(text, "{line}")?;
-            }
-            for note in &step.notes {
-                writeln!(text, "# {note}")?;
-            }
+            lines.push(format!("\n# {}. {}", index + 1, step.title));
+            lines.extend(step.check.iter().chain(&step.commands).cloned());
+            lines.extend(step.notes.iter().map(|note| format!("# {note}")));
         }
-        Ok(dir.fill(&text))
+        lines.join("\n") + "\n"
     }
 }

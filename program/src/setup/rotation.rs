@@ -4,7 +4,7 @@
 //! |-------------|------------------|------------------|-----------------------------------------|
 //! | `Announced` | the old secrets  | the new ones     | the applications change to the new ones |
 //! | `Switched`  | the new secrets  | the old ones     |                                         |
-//! | none        | the new secrets  |                  |                                         |
+//! | `Ending`    | the new secrets  |                  |                                         |
 //!
 //! Machines in neighbouring stages accept each other. So a stage may only begin when all machines have the one before it.
 //!
@@ -36,9 +36,10 @@ pub(crate) enum Rotated {
 pub(super) enum Stage {
     Announced,
     Switched,
+    Ending,
 }
 
-/// The secrets that the machines accept beside those that they use. `None`: this one does not change.
+/// The secrets that the machines do not use: first the new ones, and then the old ones. `None`: this one does not change.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Rotation {
@@ -49,7 +50,7 @@ pub(super) struct Rotation {
     pub(super) read_token: Option<String>,
     /// Its certificate.
     pub(super) authority: Option<String>,
-    /// The key of the new authority, in both stages.
+    /// The key of the new authority, in all stages.
     pub(super) new_authority_key: Option<String>,
 }
 
@@ -62,7 +63,6 @@ impl Rotation {
     ) -> Result<Self> {
         let is_wanted = |secret| listed.is_empty() || listed.contains(&secret);
         let new_if = |changes: bool| changes.then(password).transpose();
-        // The variable may still have the password with which the site was created.
         let chosen = client_password.filter(|given| **given != site.client_password);
         let has_client_password = !site.client_password.is_empty();
         ensure!(
@@ -90,18 +90,32 @@ impl Rotation {
         })
     }
 
+    /// Whether both change the same kinds of secrets.
+    pub(super) fn has_kinds_of(&self, other: &Self) -> bool {
+        let kinds = |one: &Self| {
+            [&one.server_password, &one.client_password, &one.admin_password, &one.authority]
+                .map(Option::is_some)
+        };
+        kinds(self) == kinds(other)
+    }
+
     /// Whether programs outside of the machines have one of the changing secrets.
     pub(super) fn concerns_others(&self) -> bool {
         self.client_password.is_some() || self.admin_password.is_some() || self.authority.is_some()
     }
 }
 
-/// Begins the next stage.
+/// Begins the next stage, or ends the change.
 pub(super) fn advance(site: &mut Site) {
-    let Some(mut rotation) = site.rotation.take() else { return };
-    if rotation.stage == Stage::Switched {
-        return;
+    let Some(rotation) = site.rotation.take() else { return };
+    match rotation.stage {
+        Stage::Announced => switch(site, rotation),
+        Stage::Switched => site.rotation = Some(Rotation { stage: Stage::Ending, ..rotation }),
+        Stage::Ending => {}
     }
+}
+
+fn switch(site: &mut Site, mut rotation: Rotation) {
     for (used, accepted) in [
         (&mut site.server_password, &mut rotation.server_password),
         (&mut site.client_password, &mut rotation.client_password),
@@ -129,6 +143,11 @@ impl Site {
         self.rotation.as_ref().filter(|rotation| rotation.stage == Stage::Announced)
     }
 
+    /// The secrets that the machines accept beside those that they use.
+    pub(super) fn second_secrets(&self) -> Option<&Rotation> {
+        self.rotation.as_ref().filter(|rotation| rotation.stage != Stage::Ending)
+    }
+
     /// The key of `authority`, if a change of secrets has just made it the site's authority.
     pub(super) fn new_authority_key(&self) -> Option<&String> {
         let switched = self.rotation.as_ref().filter(|rotation| rotation.stage == Stage::Switched);
@@ -137,7 +156,7 @@ impl Site {
 
     /// The certificates of all authorities that are valid now.
     pub(super) fn trusted_authorities(&self) -> String {
-        let second = self.rotation.as_ref().and_then(|rotation| rotation.authority.as_deref());
+        let second = self.second_secrets().and_then(|rotation| rotation.authority.as_deref());
         self.authority.clone() + second.unwrap_or_default()
     }
 }

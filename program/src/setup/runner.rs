@@ -31,7 +31,7 @@ pub(super) struct Runner<'r> {
 impl Runner<'_> {
     /// Shows the steps, and fails unless the operator wants them.
     pub(super) fn confirm(&self, steps: &str) -> Result<()> {
-        output::print(steps.as_bytes())?;
+        output::print(self.dir.fill(steps).as_bytes())?;
         if self.options.no_confirm {
             return Ok(());
         }
@@ -83,9 +83,15 @@ impl Runner<'_> {
         }
         for (index, command) in step.commands.iter().enumerate().skip(start.command) {
             if !self.execute_command(plan, command)? {
+                let undo = if plan.undo.is_some() {
+                    format!(". If the task was a mistake, run `keyway setup {DIR} --undo`")
+                } else {
+                    String::new()
+                };
                 bail!(self.dir.fill(&format!(
                     "step {} has failed. Correct the cause, and repeat the command, or run \
-                     `keyway setup {DIR} --run`. If you have done the work of `{command}` yourself, add --skip",
+                     `keyway setup {DIR} --run`. If you have done the work of `{command}` \
+                     yourself, add --skip{undo}",
                     start.step + 1
                 )));
             }
@@ -99,6 +105,10 @@ impl Runner<'_> {
         let may_collide = plan.is_running && command.starts_with("keyway admin");
         let mut repetitions_left = if may_collide { COLLISIONS_MAX } else { 0 };
         plan.is_running = true;
+        // The package is the same for each state of the site.
+        if !command.ends_with(" package") {
+            plan.undo = None;
+        }
         self.directory.save_plan(plan)?;
         while !self.succeeds(command)? {
             if repetitions_left == 0 {

@@ -230,11 +230,7 @@ impl Site {
                 "--existing needs a host and a port, without a database: all databases move"
             );
             self.existing.retain(|it| it.parse().is_ok_and(|it: BackendUrl| it.addr != url.addr));
-            self.existing.push(if url.password.is_empty() {
-                without_password(&url)
-            } else {
-                text.clone()
-            });
+            self.existing.push(login_of(text, &url));
         }
         Ok(())
     }
@@ -243,7 +239,8 @@ impl Site {
         let omitted = self.hosts().find(|host| !hosts.contains(host));
         if let Some(omitted) = omitted.filter(|_| self.hosts().any(|host| hosts.contains(host))) {
             bail!(
-                "{omitted} is missing from the list. To add a machine, name only the new one; to replace one, add --replace {omitted}; to remove one, give only --remove {omitted}"
+                "{omitted} is missing from the list. To add a machine, name only the new one; to \
+                 replace one, add --replace {omitted}; to remove one, give only --remove {omitted}"
             );
         }
         for (place, host) in hosts.iter().enumerate() {
@@ -319,8 +316,12 @@ impl Site {
     }
 }
 
-/// Otherwise it would get the password of the new servers, and refuse it. Its user `default` accepts any.
-fn without_password(url: &BackendUrl) -> String {
+/// The entry of `existing` for an argument.
+pub(super) fn login_of(text: &str, url: &BackendUrl) -> String {
+    if !url.password.is_empty() {
+        return text.to_owned();
+    }
+    // Otherwise it would get the password of the new servers, and refuse it. Its user `default` accepts any.
     let (scheme, place) = url.addr.split_once("://").unwrap_or(("redis", &url.addr));
     format!("{scheme}://default:unused@{place}")
 }

@@ -10,7 +10,7 @@ use config::BackendUrl;
 
 use super::Host;
 use super::files::{BALANCER_FOLDER, SSH_SCRIPT, quoted};
-use super::plan::{DIR, Step};
+use super::plan::{DIR, Duty, Step};
 use super::rotation::{Rotation, Stage};
 use super::site::Site;
 use super::update::Update;
@@ -30,20 +30,19 @@ pub(super) struct Steps<'s> {
     update: &'s Update,
     site: &'s Site,
     list: Vec<Step>,
-    /// A machine that is leaving or being replaced, so that its health does not count.
-    absent: Option<&'s Host>,
+    /// The machines that are leaving or being replaced, so that their health does not count.
+    absent: Vec<&'s Host>,
     /// The machine of the last step. The next check waits for its proxy.
     last: Option<&'s Host>,
 }
 
 /// What a task has to do besides installing the files that have changed.
-#[derive(Clone, Copy)]
 pub(super) struct Scope {
     /// The operator may have edited any file.
     pub(super) installs_all: bool,
-    /// An earlier task may have left the groups unfinished.
-    pub(super) applies_groups: bool,
     pub(super) upgrades_keyway: bool,
+    /// What an unfinished task has left. That may also have left any folder and the groups unfinished.
+    pub(super) inherited: Option<Vec<Duty>>,
 }
 
 fn on_machine(host: &Host, task: &str) -> String {
@@ -60,51 +59,66 @@ fn joined<'h>(hosts: impl IntoIterator<Item = &'h Host>) -> String {
 
 impl<'s> Steps<'s> {
     pub(super) fn new(update: &'s Update) -> Self {
-        Self { update, site: &update.site, list: Vec::new(), absent: None, last: None }
+        Self { update, site: &update.site, list: Vec::new(), absent: Vec::new(), last: None }
     }
 
-    pub(super) fn of_new_site(mut self) -> Vec<Step> {
+    pub(super) fn of_new_site(mut self, task: &SiteTask) -> Vec<Step> {
         let site = self.site;
+        // A mistyped host shows before anything runs.
         for host in site.hosts() {
-            self.add(
-                format!("Install {host}"),
-                [on_machine(host, "package"), on_machine(host, "install")],
-            );
+            self.install_keyway(host);
+        }
+        for host in site.hosts() {
+            self.add(format!("Install {host}"), [on_machine(host, "install")]);
         }
         self.install_balancers();
-        let all_run = Some(format!("{HEALTH} --with {}", joined(site.hosts())));
+        let duties =
+            [Duty::ServeExisting, Duty::SwitchApplications, Duty::CreateGroups, Duty::ProtectKeys];
+        self.finish_creation(task, &duties);
+        self.check_result();
+        self.list
+    }
+
+    /// The steps of a new site after its installation, as far as they are among the duties.
+    fn finish_creation(&mut self, task: &SiteTask, duties: &[Duty]) {
+        let site = self.site;
+        let all_run = self.check_of_all();
         let trust = if site.has_plain_clients {
             String::new()
         } else {
             format!(", and trust {DIR}/ca.crt")
         };
         let connection = format!("Applications connect to the URL in {DIR}/client.url{trust}.");
-        let existing = site.existing.first().and_then(|url| url.parse::<BackendUrl>().ok());
-        if let Some(old) = &existing {
+        let existing = task.existing.first().or(site.existing.first());
+        let start = self.list.len();
+        if let Some(old) = existing.and_then(|url| url.parse::<BackendUrl>().ok()) {
             let serve = format!("keyway admin group ensure {}", quoted(&old.addr));
-            self.add("Serve the keys of the existing server", [serve]).check.clone_from(&all_run);
+            let step = self.add("Serve the keys of the existing server", [serve]);
+            step.check = Some(all_run);
+            step.duty = Some(Duty::ServeExisting);
             let check = "Let them run, and check their commands with `keyway admin readiness`.";
-            self.pause(
-                "Switch all applications to Keyway",
-                vec![connection.clone(), check.to_owned()],
-            );
-        }
-        if existing.is_some() {
-            self.add("Move the keys to the new servers", [apply("--primaries")]);
+            let notes = vec![connection, check.to_owned()];
+            self.pause("Switch all applications to Keyway", notes).duty =
+                Some(Duty::SwitchApplications);
+            self.add("Move the keys to the new servers", [apply("--primaries")]).duty =
+                Some(Duty::CreateGroups);
         } else {
-            self.add("Create the groups", [apply("--primaries")]).check = all_run;
+            let step = self.add("Create the groups", [apply("--primaries")]);
+            step.check = Some(all_run);
+            step.notes.push(connection);
+            step.duty = Some(Duty::CreateGroups);
         }
         if !site.is_cache
             && let Some(first) = site.hosts().next()
         {
             let commands = ["keyway admin durability on".to_owned(), on_machine(first, "backup")];
-            self.add("Let writes wait for a replica, and take the first backup", commands);
+            let step =
+                self.add("Let writes wait for a replica, and take the first backup", commands);
+            step.duty = Some(Duty::ProtectKeys);
         }
-        let result = self.check_result();
-        if existing.is_none() {
-            result.notes.push(connection);
-        }
-        self.list
+        let is_due = |step: &Step| step.duty.as_ref().is_some_and(|duty| duties.contains(duty));
+        let all = self.list.split_off(start);
+        self.list.extend(all.into_iter().filter(is_due));
     }
 
     /// Empty if there is nothing to do.
@@ -112,72 +126,86 @@ impl<'s> Steps<'s> {
         mut self,
         before: &Site,
         task: &'s SiteTask,
-        scope: Scope,
+        scope: &'s Scope,
     ) -> Vec<Step> {
         let site = self.site;
+        let duties = scope.inherited.as_deref().unwrap_or_default();
+        let installs_all = scope.installs_all || scope.inherited.is_some();
         let old = task.replace.as_ref().or(task.remove.as_ref());
-        self.absent = old;
+        self.absent.extend(old);
+        for duty in duties {
+            if let Duty::Retire(host) = duty {
+                self.absent.push(host);
+            }
+        }
+        let leaving: Vec<&Host> =
+            self.absent.iter().copied().filter(|host| !site.has(host)).collect();
         let is_new = |host: &Host| !before.has(host) || old == Some(host);
-        if scope.upgrades_keyway {
-            for host in site.hosts().filter(|host| !is_new(host)) {
+        let joins = |host: &Host| {
+            let is_due = is_new(host)
+                || !before.has_member(host)
+                || duties.contains(&Duty::JoinEtcd(host.clone()));
+            site.has_member(host) && is_due
+        };
+
+        // Before anything leaves, because this fails if a new machine is not ready.
+        for host in site.hosts() {
+            if is_new(host) || duties.contains(&Duty::InstallKeyway(host.clone())) {
+                self.install_keyway(host);
+            } else if scope.upgrades_keyway {
                 self.add_for(host, "Upgrade Keyway on", [on_machine(host, "package")]);
             }
         }
-        // Before anything leaves, because this fails if the new machine is not ready.
-        for host in site.hosts().filter(|host| is_new(host)) {
-            self.add(format!("Install Keyway on {host}"), [on_machine(host, "package")]);
-        }
-        let leaving = old.filter(|old| !site.has(old));
-        if let Some(old) = leaving {
+        if !leaving.is_empty() {
             self.install_balancers();
+        }
+        for old in &leaving {
             self.take_out(old);
         }
         // The member of etcd comes first, because the others have none to spare until it runs.
-        let joins =
-            |host: &Host| site.has_member(host) && (is_new(host) || !before.has_member(host));
         let mut hosts: Vec<&Host> = site.hosts().collect();
         hosts.sort_by_key(|host| (!joins(host), !is_new(host)));
         for host in hosts {
-            if scope.installs_all || self.update.changes(&format!("{host}/")) {
-                let join = joins(host).then(|| on_machine(host, "join-etcd"));
-                self.add_for(
-                    host,
-                    "Install",
-                    join.into_iter().chain([on_machine(host, "install")]),
-                );
+            if joins(host) {
+                let commands = [on_machine(host, "join-etcd"), on_machine(host, "install")];
+                self.add_for(host, "Install", commands).duty = Some(Duty::JoinEtcd(host.clone()));
+            } else if installs_all || self.update.changes(&format!("{host}/")) {
+                self.add_for(host, "Install", [on_machine(host, "install")]);
             }
         }
-        if leaving.is_none() && (scope.installs_all || self.update.changes(BALANCER_FOLDER)) {
+        if leaving.is_empty() && (installs_all || self.update.changes(BALANCER_FOLDER)) {
             self.install_balancers();
         }
-        if scope.applies_groups || old.is_some() || self.update.changes("groups.toml") {
+        let has_other_groups =
+            scope.inherited.is_some() || old.is_some() || self.update.changes("groups.toml");
+        if has_other_groups && !duties.contains(&Duty::CreateGroups) {
             let command = apply(&format!("--primaries {OWN_SERVERS}"));
             self.add("Give the servers their roles and keys", [command]);
         }
-        if let Some(old) = leaving {
-            self.add(
-                format!("Stop the servers of {old}, and delete its secrets"),
-                [on_machine(old, "erase")],
-            );
+        self.finish_creation(task, duties);
+        for old in leaving {
+            self.erase(old);
         }
-        self.absent = None;
-        self.restart(before, task);
+        self.absent.clear();
+        let server_options = |site: &Site| (site.memory, site.program, site.fsync);
+        let has_new_options = server_options(before) != server_options(site)
+            || duties.contains(&Duty::RestartServers);
+        self.restart(task, has_new_options);
         if !self.list.is_empty() {
             self.check_result();
         }
         self.list
     }
 
-    /// One stage of a change of secrets. `changing` has those that change.
+    /// One stage of a change of secrets.
     pub(super) fn of_rotation(mut self, changing: &Rotation, upgrades_keyway: bool) -> Vec<Step> {
         let site = self.site;
-        let stage = site.rotation.as_ref().map(|rotation| rotation.stage);
-        let title = match stage {
-            Some(Stage::Announced) => "Also accept the new secrets on",
-            Some(Stage::Switched) => "Use the new secrets on",
-            None => "Refuse the old secrets on",
+        let title = match changing.stage {
+            Stage::Announced => "Also accept the new secrets on",
+            Stage::Switched => "Use the new secrets on",
+            Stage::Ending => "Refuse the old secrets on",
         };
-        let changes_trust = changing.authority.is_some() && stage != Some(Stage::Switched);
+        let changes_trust = changing.authority.is_some() && changing.stage != Stage::Switched;
         for host in site.hosts() {
             let mut commands = Vec::new();
             if upgrades_keyway {
@@ -197,7 +225,7 @@ impl<'s> Steps<'s> {
             self.install_balancers();
         }
         self.check_result();
-        if stage == Some(Stage::Announced) && changing.concerns_others() {
+        if changing.stage == Stage::Announced && changing.concerns_others() {
             self.pause("Give the new secrets to all other programs", self.new_secrets(changing));
         }
         self.list
@@ -223,6 +251,19 @@ impl<'s> Steps<'s> {
         notes
     }
 
+    fn install_keyway(&mut self, host: &Host) {
+        let step = self.add(format!("Install Keyway on {host}"), [on_machine(host, "package")]);
+        step.duty = Some(Duty::InstallKeyway(host.clone()));
+    }
+
+    fn erase(&mut self, old: &Host) {
+        let title = format!("Stop the servers of {old}, and delete its secrets");
+        let step = self.add(title, [on_machine(old, "erase")]);
+        step.notes
+            .push(format!("If ssh has not reached {old}, keep it switched off, or erase it."));
+        step.duty = Some(Duty::Retire(old.clone()));
+    }
+
     /// Stops what a machine runs besides its servers, which keep their keys until these have moved.
     fn take_out(&mut self, old: &'s Host) {
         let remove = format!(
@@ -236,8 +277,8 @@ impl<'s> Steps<'s> {
         self.add(title, [on_machine(old, "leave"), remove]).check = Some(check);
     }
 
-    fn restart(&mut self, before: &Site, task: &'s SiteTask) {
-        let server_options = |site: &Site| (site.memory, site.program, site.fsync);
+    /// `has_new_options`: the servers have to read their settings again.
+    fn restart(&mut self, task: &'s SiteTask, has_new_options: bool) {
         let mut tasks = Vec::new();
         if task.upgrade {
             tasks.push("upgrade");
@@ -246,7 +287,7 @@ impl<'s> Steps<'s> {
             tasks.push("restart servers etcd keyway");
         } else if task.upgrade {
             tasks.push("restart servers etcd");
-        } else if server_options(before) != server_options(self.site) {
+        } else if has_new_options {
             tasks.push("restart servers");
         }
         let mut has_stopped_servers = false;
@@ -259,7 +300,8 @@ impl<'s> Steps<'s> {
             }
             let mut commands = vec![format!("keyway admin maintenance {host}")];
             commands.extend(tasks.iter().map(|task| on_machine(host, task)));
-            self.add_for(host, title, commands);
+            self.add_for(host, title, commands).duty =
+                has_new_options.then_some(Duty::RestartServers);
             self.add(format!("Wait until {host} has all keys"), [apply(SAME_SERVERS)]);
             has_stopped_servers = true;
         }
@@ -282,16 +324,18 @@ impl<'s> Steps<'s> {
         }
     }
 
-    fn check_result(&mut self) -> &mut Step {
-        let check = format!("{HEALTH} --with {}", joined(self.site.hosts()));
-        let step = self.add("Check the result", ["keyway admin status".to_owned()]);
-        step.check = Some(check);
-        step
+    fn check_result(&mut self) {
+        let check = self.check_of_all();
+        self.add("Check the result", ["keyway admin status".to_owned()]).check = Some(check);
+    }
+
+    fn check_of_all(&self) -> String {
+        format!("{HEALTH} --with {}", joined(self.site.hosts()))
     }
 
     /// The check that all machines but `next` are healthy. That one may be broken: its step can be the repair.
     fn check(&self, next: Option<&Host>) -> String {
-        let mut excepted: Vec<&Host> = self.absent.into_iter().chain(next).collect();
+        let mut excepted: Vec<&Host> = self.absent.iter().copied().chain(next).collect();
         excepted.dedup();
         let mut check = HEALTH.to_owned();
         if let Some(last) = self.last.filter(|last| Some(*last) != next) {
@@ -304,16 +348,24 @@ impl<'s> Steps<'s> {
     }
 
     /// Adds a step that may disturb one machine.
-    fn add_for(&mut self, host: &'s Host, title: &str, commands: impl IntoIterator<Item = String>) {
+    fn add_for(
+        &mut self,
+        host: &'s Host,
+        title: &str,
+        commands: impl IntoIterator<Item = String>,
+    ) -> &mut Step {
         let check = self.check(Some(host));
-        self.add(format!("{title} {host}"), commands).check = Some(check);
         self.last = Some(host);
+        let step = self.add(format!("{title} {host}"), commands);
+        step.check = Some(check);
+        step
     }
 
-    fn pause(&mut self, title: &str, notes: Vec<String>) {
+    fn pause(&mut self, title: &str, notes: Vec<String>) -> &mut Step {
         let step = self.add(title, []);
         step.notes = notes;
         step.is_pause = true;
+        step
     }
 
     fn add(

@@ -1,127 +1,237 @@
 //! One invocation of `keyway setup`: it begins a task, or continues the last one.
 //!
-//! A task that `--run` has begun must be finished or given up before the next one, whose steps would assume its result.
-
-use std::fmt::Write as _;
+//! A task assumes the result of the one before it. So that one must be finished, taken back or superseded first. Without `--run`, the
+//! operator executes the steps, and a further change without `--run` means that this has happened.
 
 use anyhow::{Context as _, Result, bail, ensure};
+use config::BackendUrl;
 
 use super::directory::{Directory, Package, checksum};
-use super::passwords;
-use super::plan::{DIR, DirWord, Plan, Position};
+use super::plan::{DIR, DirWord, Plan, Position, Undo};
 use super::rotation::{self, Rotation};
 use super::runner::Runner;
-use super::site::Site;
+use super::site::{Site, login_of};
 use super::steps::{Scope, Steps};
 use super::update::Update;
-use crate::cli::{SetupArgs, SiteTask};
+use super::{messages, passwords};
+use crate::cli::{Execution, SetupArgs, SiteTask};
+
+/// It only counts for a new site. A shell may keep it for years, in which the password changes.
+pub(crate) const PASSWORD_VARIABLE: &str = "KEYWAY_SETUP_CLIENT_PASSWORD";
+
+const STEPS_LEFT: &str = "# The last task has these steps left.\n";
 
 /// Returns the last text for the operator.
 pub(crate) fn run(args: &SetupArgs) -> Result<String> {
     let package = args.package.as_deref().map(Package::read).transpose()?;
     let directory = Directory::open(&args.dir)?;
-    let invocation = Invocation { args, directory, dir: DirWord::of(&args.dir), package };
-    let Some(site) = invocation.directory.site()? else { return invocation.create() };
-    match invocation.unfinished_plan(&site)? {
-        Some(plan) => invocation.after_unfinished(&site, plan),
-        None => invocation.change(&site),
+    let site = directory.site()?;
+    let invocation = Invocation {
+        task: site.as_ref().map_or_else(|| args.task.clone(), |site| news_for(site, &args.task)),
+        options: &args.execution,
+        replaces_edits: args.yes,
+        package,
+        directory,
+        dir: DirWord::of(&args.dir),
+    };
+    let text = match site {
+        Some(site) => invocation.with_site(&site)?,
+        None => invocation.create()?,
+    };
+    Ok(invocation.dir.fill(&text))
+}
+
+/// A task without the passwords and servers that the site has already. They may come from variables, and so be in every command.
+fn news_for(site: &Site, task: &SiteTask) -> SiteTask {
+    let mut task = task.clone();
+    let is_variable = task.client_password == std::env::var(PASSWORD_VARIABLE).ok();
+    let is_current = task.client_password.as_ref() == Some(&site.client_password);
+    if is_variable || (is_current && task.rotate.is_none()) {
+        task.client_password = None;
     }
+    task.existing.retain(|text| {
+        !text.parse().is_ok_and(|url: BackendUrl| site.existing.contains(&login_of(text, &url)))
+    });
+    task
 }
 
 struct Invocation<'a> {
-    args: &'a SetupArgs,
+    task: SiteTask,
+    options: &'a Execution,
+    replaces_edits: bool,
+    package: Option<Package>,
     directory: Directory,
     dir: DirWord,
-    package: Option<Package>,
 }
 
 impl Invocation<'_> {
-    fn unfinished_plan(&self, site: &Site) -> Result<Option<Plan>> {
-        let is_unfinished =
-            |plan: &Plan| !plan.is_finished() || (plan.is_rotation && site.rotation.is_some());
-        let plan = self.directory.plan(site)?.filter(is_unfinished);
-        Ok(if self.args.execution.abandon { None } else { plan })
-    }
-
-    /// Identifies the arguments of the task.
-    fn request(&self) -> String {
-        checksum(format!("{:?}", self.args.task).as_bytes())
+    /// Identifies the arguments, in the same way before and after they have led to this site.
+    fn request(&self, site: &Site) -> String {
+        checksum(format!("{:?}", news_for(site, &self.task)).as_bytes())
     }
 
     fn names_task(&self) -> bool {
-        self.args.task != SiteTask::default()
+        self.task != SiteTask::default()
     }
 
     fn create(&self) -> Result<String> {
-        let mut site = Site::new(&self.args.task)?;
-        site.change(&self.args.task)?;
-        let update = self.prepare(None, site)?;
-        let mut plan = Plan::new(self.request(), &update.site, Steps::new(&update).of_new_site())?;
+        let mut site = Site::new(&self.task)?;
+        site.change(&self.task)?;
+        let update = self.prepare(None, site, false)?;
+        let steps = Steps::new(&update).of_new_site(&self.task);
+        let mut plan = Plan::new(self.request(&update.site), &update.site, steps)?;
         plan.uses_package = true;
         self.start(update, plan)
     }
 
-    fn change(&self, before: &Site) -> Result<String> {
-        let (task, execution) = (&self.args.task, &self.args.execution);
-        let resumes_rotation = execution.continues && before.rotation.is_some();
-        if execution.continues && !resumes_rotation {
+    fn with_site(&self, site: &Site) -> Result<String> {
+        let options = self.options;
+        let last =
+            self.directory.plan(site)?.filter(|plan| !plan.is_finished() || plan.is_rotation);
+        if options.undo {
+            return self.undo(site, last);
+        }
+        let Some(last) = last else { return self.change(site, None) };
+        let is_same = (!self.names_task() || last.request == self.request(site))
+            && (self.package.is_none() || last.uses_package);
+        // The flags of a repeated command were meant for the task before it.
+        let is_repetition = options.run && is_same && last.next.is_some();
+        if options.supersede && !is_repetition {
+            return self.change(site, Some(last));
+        }
+        if options.done && !is_repetition {
+            return self.accept_done(site, last);
+        }
+        if options.run && is_same {
+            self.resume(site, last)
+        } else if !options.run && !options.continues && last.next.is_none() {
+            self.change(site, None)
+        } else if is_same {
+            Ok(STEPS_LEFT.to_owned() + &messages::script(site, &last, false))
+        } else {
+            bail!(self.dir.fill(&messages::unfinished(&last)))
+        }
+    }
+
+    fn accept_done(&self, site: &Site, mut last: Plan) -> Result<String> {
+        if last.is_rotation {
+            ensure!(!self.names_task(), "the secrets are changing: give --done alone");
+            return match self.next_stage(site, &last)? {
+                Some((update, next)) => self.start(update, next),
+                None => Ok("The secrets are changed.\n".to_owned()),
+            };
+        }
+        last.next = Some(Position { step: last.steps.len(), command: 0 });
+        last.undo = None;
+        self.directory.save_plan(&last)?;
+        self.change(site, None)
+    }
+
+    fn undo(&self, site: &Site, last: Option<Plan>) -> Result<String> {
+        ensure!(!self.names_task(), "give --undo alone");
+        let Some(undo) = last.and_then(|plan| plan.undo) else {
+            bail!(
+                "the last task has changed a machine, or has created the site. To begin again \
+                 before any machine is installed, delete the directory"
+            );
+        };
+        let earlier = Site { checksums: site.checksums.clone(), ..undo.site };
+        let earlier = self.prepare(Some(site), earlier, false)?.write(&self.directory)?;
+        let without_steps = Plan::new(String::new(), &earlier, Vec::new())?;
+        self.directory.save_plan(&undo.plan.unwrap_or(without_steps))?;
+        Ok(format!("{DIR} is as it was before the last task.\n"))
+    }
+
+    fn change(&self, before: &Site, mut superseded: Option<Plan>) -> Result<String> {
+        let resumes_rotation = self.options.continues && before.rotation.is_some();
+        if self.options.continues && !resumes_rotation {
             return Ok("The last task is finished.\n".to_owned());
         }
-        ensure!(!execution.skip, "no command has failed, so there is nothing to skip");
+        ensure!(!self.options.skip, "no command has failed, so there is nothing to skip");
         let mut site = before.clone();
         if site.rotation.is_none() {
             passwords::adopt_edited(&self.directory, &mut site)?;
         }
-        site.change(task)?;
-        if task.rotate.is_some() || resumes_rotation {
-            return self.rotate(before, site);
-        }
-        let update = self.prepare(Some(before), site)?;
-        let is_plain_run = execution.run && !self.names_task();
-        let scope = Scope {
-            installs_all: is_plain_run || execution.abandon,
-            applies_groups: execution.abandon,
-            upgrades_keyway: self.package.is_some(),
-        };
-        let steps = Steps::new(&update).of_change(before, task, scope);
-        let mut plan = Plan::new(self.request(), &update.site, steps)?;
-        plan.uses_package = scope.upgrades_keyway || !task.hosts.is_empty();
-        if plan.steps.is_empty() {
-            let head = self.head(&update)?;
-            update.write(&self.directory)?;
-            let text =
-                format!("{DIR} is up to date. {DIR}/steps.txt has the steps of its last change.\n");
-            return Ok(head + &self.dir.fill(&text));
-        }
-        self.start(update, plan)
-    }
-
-    /// Begins a change of secrets. If another task has come between, its current stage is installed again.
-    fn rotate(&self, before: &Site, mut site: Site) -> Result<String> {
-        let task = &self.args.task;
-        let changing = if let Some(begun) = site.rotation.clone() {
-            begun
+        site.change(&self.task)?;
+        let (update, mut plan) = if self.task.rotate.is_some() || resumes_rotation {
+            ensure!(
+                superseded.as_ref().is_none_or(|plan| plan.is_rotation),
+                "secrets can only change on a complete site: finish the last task first"
+            );
+            self.plan_rotation(before, site)?
         } else {
-            let listed = task.rotate.as_deref().unwrap_or_default();
-            let new = Rotation::announce(&site, listed, task.client_password.as_ref())?;
-            passwords::check_rotation(&self.directory, &site, &new)?;
-            site.rotation.insert(new).clone()
+            self.plan_change(before, site, superseded.as_ref())?
         };
-        let update = self.prepare(Some(before), site)?;
-        let plan = self.plan_of_stage(&update, &changing, self.request())?;
+        if plan.steps.is_empty() {
+            let head = messages::of_update(&update);
+            update.write(&self.directory)?;
+            return Ok(format!(
+                "{head}{DIR} is up to date. {DIR}/steps.txt has the steps of its last change.\n"
+            ));
+        }
+        if let Some(superseded) = &mut superseded {
+            superseded.undo = None;
+        }
+        plan.undo = Some(Box::new(Undo { site: before.clone(), plan: superseded }));
         self.start(update, plan)
     }
 
-    fn next_stage(&self, before: &Site, finished: &Plan) -> Result<(Update, Plan)> {
-        let changing = before.rotation.as_ref().context("no secret is changing")?;
-        let mut site = before.clone();
-        rotation::advance(&mut site);
-        let update = Update::prepare(&self.directory, Some(before), site, false, self.args.yes)?;
-        let plan = self.plan_of_stage(&update, changing, finished.request.clone())?;
+    fn plan_change(
+        &self,
+        before: &Site,
+        site: Site,
+        superseded: Option<&Plan>,
+    ) -> Result<(Update, Plan)> {
+        let update = self.prepare(Some(before), site, self.task.renew)?;
+        let scope = Scope {
+            installs_all: self.options.run && !self.names_task(),
+            upgrades_keyway: self.package.is_some(),
+            inherited: superseded.map(Plan::open_duties),
+        };
+        let steps = Steps::new(&update).of_change(before, &self.task, &scope);
+        let mut plan = Plan::new(self.request(&update.site), &update.site, steps)?;
+        plan.uses_package = scope.upgrades_keyway || !self.task.hosts.is_empty();
         Ok((update, plan))
     }
 
-    fn plan_of_stage(&self, update: &Update, changing: &Rotation, request: String) -> Result<Plan> {
+    /// Begins a change of secrets. If another task has come between, its current stage is installed again.
+    fn plan_rotation(&self, before: &Site, mut site: Site) -> Result<(Update, Plan)> {
+        if let Some(listed) = &self.task.rotate {
+            let chosen = self.task.client_password.as_ref();
+            let new = Rotation::announce(&site, listed, chosen)?;
+            if let Some(begun) = &site.rotation {
+                let has_chosen = chosen.is_none_or(|password| {
+                    *password == site.client_password || begun.client_password.as_ref() == chosen
+                });
+                ensure!(
+                    begun.has_kinds_of(&new) && has_chosen,
+                    "another change of secrets has begun: first finish it with --continue"
+                );
+            } else {
+                passwords::check_rotation(&self.directory, &site, &new)?;
+                site.rotation = Some(new);
+            }
+        }
+        let update = self.prepare(Some(before), site, self.task.renew)?;
+        let plan = self.plan_of_stage(&update, self.request(&update.site))?;
+        Ok((update, plan))
+    }
+
+    /// `None`: the last stage is finished, which the record now says.
+    fn next_stage(&self, before: &Site, finished: &Plan) -> Result<Option<(Update, Plan)>> {
+        let mut site = before.clone();
+        rotation::advance(&mut site);
+        if site.rotation.is_none() {
+            self.directory.save_site(&site)?;
+            return Ok(None);
+        }
+        let update = self.prepare(Some(before), site, false)?;
+        let plan = self.plan_of_stage(&update, finished.request.clone())?;
+        Ok(Some((update, plan)))
+    }
+
+    fn plan_of_stage(&self, update: &Update, request: String) -> Result<Plan> {
+        let changing = update.site.rotation.as_ref().context("no secret is changing")?;
         let uses_package = self.package.is_some();
         let steps = Steps::new(update).of_rotation(changing, uses_package);
         let mut plan = Plan::new(request, &update.site, steps)?;
@@ -130,81 +240,46 @@ impl Invocation<'_> {
         Ok(plan)
     }
 
-    fn after_unfinished(&self, site: &Site, plan: Plan) -> Result<String> {
-        let execution = &self.args.execution;
-        let is_same = (!self.names_task() || plan.request == self.request())
-            && (self.package.is_none() || plan.uses_package);
-        let was_only_printed = plan.next.is_none();
-        if execution.run && is_same {
-            return self.resume(site, plan);
-        }
-        // Without --run, the operator executes the steps, and tells so by the next command.
-        if execution.continues && is_same && plan.is_rotation && site.rotation.is_some() {
-            ensure!(
-                was_only_printed || plan.is_paused() || plan.is_finished(),
-                "--run has not finished the steps of this stage: add --run"
-            );
-            let (update, next) = self.next_stage(site, &plan)?;
-            return self.start(update, next);
-        }
-        if was_only_printed && !execution.run {
-            return self.change(site);
-        }
-        if is_same {
-            return Ok(format!("# The last task has these steps left.\n{}", plan.text(&self.dir)?));
-        }
-        let state = if was_only_printed { "were only printed" } else { "are not finished" };
-        bail!(self.dir.fill(&format!(
-            "nothing was changed, because the steps of the last task {state}. Execute them with \
-             `keyway setup {DIR} --run`. If you have run them yourself, or this task cannot wait, \
-             add --abandon"
-        )))
-    }
-
     fn resume(&self, site: &Site, mut plan: Plan) -> Result<String> {
-        let execution = &self.args.execution;
-        if plan.is_paused() && !execution.continues {
-            return Ok(self.last_words(&plan));
+        if plan.is_paused() && !self.options.continues {
+            return Ok(messages::last_words(site, &plan));
         }
         if plan.is_paused() {
             plan.next = Some(Position { step: plan.current() + 1, command: 0 });
-        } else if execution.skip {
+        } else if self.options.skip {
             let next = plan.next.as_mut().context("no command has failed yet")?;
             next.command += 1;
             plan.is_running = false;
         }
         let head = if plan.next.is_some() {
-            "# The last task has these steps left.\n"
+            STEPS_LEFT
         } else {
-            "# The last task has printed these steps. If you have run them yourself, add --abandon.\n"
+            "# The last task has printed these steps. If you have run them yourself, add --done.\n"
         };
         // The task may have been interrupted while it wrote its files.
-        let update =
-            Update::prepare(&self.directory, Some(site), site.clone(), false, self.args.yes)?;
-        self.runner().confirm(&(head.to_owned() + &self.script(&update.site, &plan)?))?;
+        let update = self.prepare(Some(site), site.clone(), false)?;
+        self.runner().confirm(&(head.to_owned() + &messages::script(site, &plan, true)))?;
         let site = self.write(update)?;
         self.execute(site, plan)
     }
 
     /// Writes the files of a new task, and prints or executes its steps.
     fn start(&self, update: Update, plan: Plan) -> Result<String> {
-        let text = self.head(&update)? + &self.script(&update.site, &plan)?;
-        let execution = &self.args.execution;
-        if execution.run {
+        let text = self.text_of(&update, &plan);
+        if self.options.run {
             self.runner().confirm(&text)?;
-        } else if update.count() == 0
-            && self.package.is_none()
-            && !plan.is_rotation
-            && !execution.abandon
-        {
-            // A later `--run` must not find a reboot that was only looked at.
-            return Ok(text);
+            let site = self.store(update, &plan)?;
+            return self.execute(site, plan);
         }
-        let site = self.store(update, &plan, &text)?;
-        if execution.run { self.execute(site, plan) } else { Ok(text) }
+        // A later `--run` must not find a reboot that was only looked at.
+        if update.count() > 0 || self.package.is_some() || plan.is_rotation {
+            self.store(update, &plan)?;
+        }
+        Ok(text)
     }
 
-    fn store(&self, update: Update, plan: &Plan, text: &str) -> Result<Site> {
+    fn store(&self, update: Update, plan: &Plan) -> Result<Site> {
+        let text = self.dir.fill(&self.text_of(&update, plan));
         // ORDER: a repetition after an interruption cannot derive the steps from the changed record.
         self.directory.save_plan(plan)?;
         let site = self.write(update)?;
@@ -223,86 +298,28 @@ impl Invocation<'_> {
     /// Executes a plan, and the further stages of a change of secrets.
     fn execute(&self, mut site: Site, mut plan: Plan) -> Result<String> {
         self.runner().execute(&mut plan)?;
-        while plan.is_finished() && plan.is_rotation && site.rotation.is_some() {
-            let (update, next) = self.next_stage(&site, &plan)?;
+        while plan.is_finished() && plan.is_rotation {
+            let Some((update, next)) = self.next_stage(&site, &plan)? else {
+                site.rotation = None;
+                break;
+            };
             plan = next;
             plan.next = Some(Position::default());
-            let text = self.head(&update)? + &self.script(&update.site, &plan)?;
-            site = self.store(update, &plan, &text)?;
+            site = self.store(update, &plan)?;
             self.runner().execute(&mut plan)?;
         }
-        Ok(self.last_words(&plan))
+        Ok(messages::last_words(&site, &plan))
     }
 
-    fn prepare(&self, before: Option<&Site>, site: Site) -> Result<Update> {
-        Update::prepare(&self.directory, before, site, self.args.task.renew, self.args.yes)
+    fn text_of(&self, update: &Update, plan: &Plan) -> String {
+        messages::of_update(update) + &messages::script(&update.site, plan, self.options.run)
+    }
+
+    fn prepare(&self, before: Option<&Site>, site: Site, renews: bool) -> Result<Update> {
+        Update::prepare(&self.directory, before, site, renews, self.replaces_edits)
     }
 
     fn runner(&self) -> Runner<'_> {
-        Runner { directory: &self.directory, dir: &self.dir, options: &self.args.execution }
-    }
-
-    /// The comments that precede the steps of a new task.
-    fn head(&self, update: &Update) -> Result<String> {
-        let site = &update.site;
-        let mut text = String::new();
-        if update.count() > 0 {
-            writeln!(
-                text,
-                "# {} files in {DIR} are written, for {} machines. Each runs {} servers with up to {} MB.",
-                update.count(),
-                site.machines.len(),
-                site.ports().count(),
-                site.memory >> 20
-            )?;
-        }
-        for name in &update.outdated {
-            writeln!(
-                text,
-                "# Your edited {name} stays, so it lacks the changes of this version. --yes replaces it."
-            )?;
-        }
-        Ok(self.dir.fill(&text))
-    }
-
-    /// The remaining steps, and what follows them.
-    fn script(&self, site: &Site, plan: &Plan) -> Result<String> {
-        let sequel = match (&site.rotation, plan.is_rotation) {
-            (None, _) => String::new(),
-            (Some(_), false) => {
-                format!(
-                    "\n# The change of secrets is not finished: run `keyway setup {DIR} --continue` afterwards.\n"
-                )
-            }
-            (Some(_), true) if self.args.execution.run => {
-                "\n# Similar steps follow, until the machines only accept the new secrets.\n"
-                    .to_owned()
-            }
-            (Some(_), true) => {
-                format!(
-                    "\n# After all these steps, `keyway setup {DIR} --continue` prints the next ones.\n"
-                )
-            }
-        };
-        Ok(plan.text(&self.dir)? + &self.dir.fill(&sequel))
-    }
-
-    /// What is left to the operator when `--run` ends.
-    fn last_words(&self, plan: &Plan) -> String {
-        let mut lines = Vec::new();
-        let start = plan.steps.iter().take(plan.current()).rposition(|step| step.is_pause);
-        let reached = plan.steps.iter().take(plan.current() + 1);
-        for step in reached.skip(start.map_or(0, |pause| pause + 1)) {
-            if step.is_pause {
-                lines.push(format!("{}.", step.title));
-            }
-            lines.extend(step.notes.iter().cloned());
-        }
-        lines.push(if plan.is_paused() {
-            format!("Then run: keyway setup {DIR} --continue --run")
-        } else {
-            "The task is finished.".to_owned()
-        });
-        self.dir.fill(&format!("\n{}\n", lines.join("\n")))
+        Runner { directory: &self.directory, dir: &self.dir, options: self.options }
     }
 }

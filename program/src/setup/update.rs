@@ -81,7 +81,8 @@ impl Update {
         }
         ensure!(
             lost.is_empty() || replaces_edits,
-            "nothing was changed, because you have edited files that have to change: {}. To replace them, repeat the command with --yes, and make your edits again",
+            "nothing was changed, because you have edited files that have to change: {}. To \
+             replace them, repeat the command with --yes, and make your edits again",
             lost.join(", ")
         );
 

@@ -327,7 +327,7 @@ async fn close_connections(control: &Control, proxy: &Proxy) {
     let attempts = servers.iter().map(|addr| control.servers.close_connections(addr, &name));
     for (addr, result) in servers.iter().zip(join_all(attempts).await) {
         if let Err(error) = result {
-            info!(control.log, "a server may keep the connections of a removed proxy for some minutes";
+            info!(control.log, "a server keeps the connections of a removed proxy for now";
                 "server" => addr, "proxy" => &proxy.admin_addr, "error" => %error);
         }
     }

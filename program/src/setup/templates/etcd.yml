@@ -17,4 +17,3 @@ client-transport-security: &certificates
   trusted-ca-file: /etc/keyway/ca.crt
   client-cert-auth: true
 peer-transport-security: *certificates
-@ANY_SOURCE@

@@ -71,9 +71,11 @@ fn each_stage_of_a_rotation_accepts_the_secrets_of_its_neighbours() {
     let state =
         || (settings(&scene, name), scene.read("ca.crt"), scene.read("b/etc/keyway/own.key"));
     let mut stages = vec![state()];
-    for line in ["--rotate --client-password chosen", "--continue", "--continue"] {
+    for line in ["--rotate --client-password chosen", "--done", "--done"] {
         scene.run(line).unwrap();
         assert!(scene.read("client.url").contains(":chosen@"));
+        // A look at the steps changes nothing.
+        assert!(scene.changes("--continue").is_empty());
         stages.push(state());
     }
     let [old, announced, switched, new] = &stages[..] else { panic!("four stages") };
@@ -93,6 +95,7 @@ fn each_stage_of_a_rotation_accepts_the_secrets_of_its_neighbours() {
     assert_eq!(switched.1, format!("{}{}", new.1, old.1));
     assert!(old.2 == announced.2 && old.2 != switched.2 && switched.2 == new.2);
     assert_eq!(new.0["workers"], 3.into());
+    assert_eq!(scene.run("--done").unwrap(), "The secrets are changed.\n");
     assert!(!scene.read("site.toml").contains(old.0["server_password"].as_str().unwrap()));
     // The new authority signs.
     scene.run("d --yes").unwrap();
@@ -105,6 +108,7 @@ fn a_task_between_two_stages_lets_the_first_one_be_installed_again() {
     scene.run("--rotate=servers").unwrap();
     let announced = settings(&scene, "a/etc/keyway/keyway.toml");
     assert!(scene.run("d --replace c").unwrap().contains("--continue"));
+    scene.run("--done").unwrap();
     assert!(scene.run("--continue").unwrap().contains("Also accept the new secrets on d"));
     let new = settings(&scene, "d/etc/keyway/keyway.toml");
     assert_eq!(new["second_server_password"], announced["second_server_password"]);
@@ -139,4 +143,50 @@ fn an_edit_outlasts_the_new_template_of_a_later_version() {
     }
     scene.run("--yes").unwrap();
     assert!(scene.read(name).contains("init-addr libc,none"));
+}
+
+#[test]
+fn a_task_that_supersedes_another_one_takes_over_its_work() {
+    let scene = Scene::new("a b typo --existing old:6379");
+    let steps = scene.run("c --replace typo --supersede").unwrap();
+    let last = ["group", "apply", "durability", "a backup", "typo erase"];
+    assert!(
+        commands(&steps).ends_with(&last) && steps.contains("Switch all applications"),
+        "{steps}"
+    );
+
+    scene.run("typo --replace c --memory 2gb").unwrap();
+    let steps = scene.run("d --replace typo --supersede").unwrap();
+    for command in ["c leave", "d join-etcd", "c erase", "b restart servers"] {
+        assert!(commands(&steps).contains(&command), "{command}: {steps}");
+    }
+    assert!(scene.run("--rotate --supersede").unwrap_err().contains("finish the last task"));
+}
+
+#[test]
+fn the_last_stage_of_a_rotation_outlasts_another_task() {
+    let scene = Scene::new("a b c");
+    for line in ["--rotate=servers", "--done", "--done"] {
+        scene.run(line).unwrap();
+    }
+    assert!(scene.run("d --replace c --supersede").unwrap().contains("is not finished"));
+    assert!(scene.run("--rotate --done").unwrap_err().contains("another change of secrets"));
+    assert!(scene.run("--continue").unwrap().contains("Refuse the old secrets on a"));
+}
+
+#[test]
+fn a_task_that_has_changed_no_machine_can_be_taken_back() {
+    let scene = Scene::new("a b c d");
+    assert!(scene.run("--undo").unwrap_err().contains("delete the directory"));
+    let files = || {
+        let mut files = scene.files();
+        files.retain(|name, _| !name.starts_with("steps"));
+        files
+    };
+    let before = files();
+    for line in ["--remove b", "typo --replace a", "--rotate", "--renew --memory 2gb"] {
+        scene.run(line).unwrap();
+        scene.run("--undo").unwrap();
+        assert!(files() == before, "{line}");
+    }
 }
