@@ -49,7 +49,7 @@ class SiteCase(Case):
         super().setUp()
         self.machines = Machines(self, {self.host(number): number for number in (1, 2, 3, 4, 5, 10)})
         self.machines.use_package(dist("*.deb"))
-        self.random = random.Random(f"{os.environ.get('KEYWAY_CHAOS_SEED', 1)} {self.id()}")
+        self.random = random.Random(f"{os.environ.get('KEYWAY_CHAOS_SEED', '1')} {self.id()}")
         self.site = self.dir / "site"
         self.boot(1, 2, 3, 10)
 
