@@ -19,6 +19,7 @@
 //! | `lease.rs`     | the leases of proxies                                           |
 //! | `primaries.rs` | the processes that proxies may use as primaries                 |
 //! | `liveness.rs`  | what an observer reports about servers                          |
+//! | `incidents.rs` | the common causes of problems                            |
 //! | `hot_keys.rs` | the keys with the most requests                           |
 //! | `readiness.rs` | the commands that would fail with several servers               |
 //! | `auth.rs`      | the token of a proxy and the xauth of a caller                  |
@@ -40,6 +41,7 @@ pub mod durability;
 pub mod generation;
 pub mod hot_keys;
 pub mod http;
+pub mod incidents;
 pub mod keys;
 pub mod lease;
 pub mod liveness;

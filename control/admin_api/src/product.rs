@@ -32,6 +32,9 @@ pub struct ProductReport {
     /// The problems and then the warnings, for programs.
     #[serde(default)]
     pub details: Vec<ProblemReport>,
+    /// The common causes of some of them.
+    #[serde(default)]
+    pub incidents: Vec<crate::incidents::IncidentReport>,
     /// The setting `failover`: `off`, `advise` or `on`.
     #[serde(default)]
     pub failover: String,

@@ -97,8 +97,20 @@ fn problems(report: &ProductReport, has_colours: bool) -> String {
     let line = |kind: &str, text: &str, mark| {
         lay_out(&[vec![Cell::text(&format!("{kind}: {text}")).mark(mark)]], has_colours)
     };
-    let problems = report.problems.iter().map(|text| line("problem", text, Mark::Bad));
-    let warnings = report.warnings.iter().map(|text| line("warning", text, Mark::Odd));
+    // In the order of `details`.
+    let problems = report.problems.iter().map(|text| ("problem", text, Mark::Bad));
+    let warnings = report.warnings.iter().map(|text| ("warning", text, Mark::Odd));
+    let mut all: BTreeMap<usize, _> = problems.chain(warnings).enumerate().collect();
+    let mut lines = Vec::new();
+    for incident in &report.incidents {
+        lines.push(line("problem", &incident.title, Mark::Bad));
+        lines.push(line("  clients", &incident.effect, Mark::Plain));
+        lines.push(line("  what to do", &incident.advice, Mark::Plain));
+        for (kind, text, _) in incident.problems.iter().filter_map(|place| all.remove(place)) {
+            lines.push(line(&format!("  {kind}"), text, Mark::Plain));
+        }
+    }
+    lines.extend(all.into_values().map(|(kind, text, mark)| line(kind, text, mark)));
     let is_shown = |one: &&ProblemReport| !one.is_warning || !report.warnings.is_empty();
     let kinds = BTreeSet::from_iter(report.details.iter().filter(is_shown).map(|one| &*one.kind));
     let manual = (!kinds.is_empty()).then(|| {
@@ -108,7 +120,7 @@ fn problems(report: &ProductReport, has_colours: bool) -> String {
             Mark::Plain,
         )
     });
-    problems.chain(warnings).chain(manual).collect()
+    lines.into_iter().chain(manual).collect()
 }
 
 fn migrations(report: &ProductReport, has_colours: bool) -> Vec<String> {
@@ -282,5 +294,27 @@ mod tests {
         let rest = text.strip_prefix(&format!("problem: {error}\nwarning: a risk\n")).unwrap();
         assert!(rest.lines().all(|line| line.chars().count() < 120), "{rest}");
         assert!(rest.ends_with("failover: on (a replica replaces a dead primary)\n"), "{rest}");
+    }
+
+    #[test]
+    fn the_consequences_of_an_incident_stand_below_it() {
+        let incident = admin_api::incidents::IncidentReport {
+            title: "b is down".to_owned(),
+            effect: "nothing".to_owned(),
+            advice: "wait".to_owned(),
+            problems: vec![1, 2],
+            ..Default::default()
+        };
+        let report = ProductReport {
+            problems: vec!["a is full".to_owned(), "b:1 is silent".to_owned()],
+            warnings: vec!["b:2 has stopped".to_owned()],
+            incidents: vec![incident],
+            ..ProductReport::default()
+        };
+        assert_eq!(
+            problems(&report, false),
+            "problem: b is down\n  clients: nothing\n  what to do: wait\n  problem: b:1 is silent\n  \
+             warning: b:2 has stopped\nproblem: a is full\n"
+        );
     }
 }

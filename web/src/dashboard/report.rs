@@ -136,6 +136,7 @@ pub(super) fn report(
         problems: Vec::new(),
         warnings: Vec::new(),
         details: Vec::new(),
+        incidents: Vec::new(),
         failover: overview.failover.to_string(),
         durability: overview.product.durability().mode,
         in_sync: product.groups().flat_map(|group| in_sync(group, overview)).cloned().collect(),
@@ -202,6 +203,9 @@ fn set_problems(report: &mut ProductReport, mut all: Vec<ProblemReport>) {
     report.problems = all.iter().filter(|one| !one.is_warning).map(with_commands).collect();
     report.warnings = all.iter().filter(|one| one.is_warning).map(with_commands).collect();
     report.details = all;
+    // An outdated report does not show which machines answer now.
+    report.incidents =
+        if report.outdated_for.is_none() { admin_api::incidents::find(report) } else { Vec::new() };
 }
 
 fn sentinel(addr: &str, overview: &ProductOverview) -> SentinelReport {

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use admin_api::problems::ProblemKind;
-use admin_api::product::{GroupReport, ProductReport, ProxyReport};
+use admin_api::product::{GroupReport, ProblemReport, ProductReport, ProxyReport};
 use anyhow::{Result, bail};
 use tokio::time::{Instant, sleep};
 
@@ -81,7 +81,7 @@ impl Check<'_> {
         for problem in &report.details {
             let is_among = |kinds: &[ProblemKind]| kinds.iter().any(|kind| problem.kind == *kind);
             if is_among(&PRODUCT_PROBLEMS)
-                || (is_among(&PROCESS_PROBLEMS) && !self.is_about_excepted(&problem.text))
+                || (is_among(&PROCESS_PROBLEMS) && !self.is_about_excepted(problem))
             {
                 obstacles.push(problem.text.clone());
             }
@@ -121,17 +121,14 @@ impl Check<'_> {
         self.args.except.iter().any(|host| is_on(addr, host.as_str()))
     }
 
-    fn is_about_excepted(&self, text: &str) -> bool {
-        let has_port = |word: &&str| {
-            word.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
-        };
-        text.split([' ', ',']).find(has_port).is_some_and(|addr| self.is_excepted(addr))
+    fn is_about_excepted(&self, problem: &ProblemReport) -> bool {
+        problem.first_machine().is_some_and(|machine| self.is_excepted(&format!("{machine}:1")))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use admin_api::product::{ProblemReport, ServerReport};
+    use admin_api::product::ServerReport;
 
     use super::*;
 
