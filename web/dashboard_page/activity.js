@@ -15,6 +15,9 @@ import { fixed, moment, plural } from "./texts.js";
 const REFRESH_MS = 5000;
 const ROWS_MAX = 10;
 
+/** A key with fewer requests per second is not hot, even if no other one has more. */
+const HOT_RATE_MIN = 1;
+
 /** @type {Activities} */
 let last = {};
 let requestedAt = -Infinity;
@@ -66,5 +69,6 @@ function hottest(all) {
   for (const hot of all.flatMap((one) => one.hot_keys ?? [])) {
     sums.set(hot.key, { ...hot, requests_per_second: hot.requests_per_second + (sums.get(hot.key)?.requests_per_second ?? 0) });
   }
-  return [...sums.values()].sort((a, b) => b.requests_per_second - a.requests_per_second).slice(0, ROWS_MAX);
+  const hot = [...sums.values()].filter((one) => one.requests_per_second >= HOT_RATE_MIN);
+  return hot.sort((a, b) => b.requests_per_second - a.requests_per_second).slice(0, ROWS_MAX);
 }

@@ -17,10 +17,11 @@ import { showNotices, startNotices, statusOf } from "./notices.js";
 import * as numbers from "./numbers.js";
 import { showOverview } from "./overview.js";
 import { showPlacement } from "./placement.js";
-import { SLOTS } from "./product.js";
+import { SLOTS, shownName } from "./product.js";
 import { slotNumbers } from "./ranges.js";
 import { livePageLink, plural, withCode } from "./texts.js";
 import { redrawTrends, showTrends } from "./trends.js";
+import { startViews } from "./views.js";
 
 const PERIOD_MS = 1000;
 const TIMEOUT_MS = 4000;
@@ -96,12 +97,12 @@ function setState(state, text, kind) {
   document.body.dataset.state = state;
   byId("status").textContent = text;
   byId("status").dataset.kind = kind;
-  document.title = `${text} · ${product?.product_name ?? "Keyway"}`;
+  document.title = `${text} · ${(product && shownName(product)) || "Keyway"}`;
 }
 
 function show(product) {
   byId("lost").hidden = true;
-  byId("product").textContent = product.product_name;
+  byId("product").textContent = shownName(product);
   const online = product.proxies.filter((proxy) => proxy.is_online);
   const ops = online.reduce((sum, proxy) => sum + proxy.ops, 0);
   byId("subtitle").textContent = `${plural(product.groups.length, "group")}, ${plural(product.proxies.length, "proxy")}, `
@@ -238,6 +239,10 @@ function showSentinels(sentinels) {
   }));
 }
 
+startViews(() => {
+  if (product) showGroups(product);
+  redraw();
+});
 startNotices(() => product);
 startMemory(request);
 startActions(() => product, (order, isConfirmed) => request(`/api/keyway/orders${isConfirmed ? "?confirm=true" : ""}`, order).finally(update));

@@ -10,7 +10,7 @@ import { fixed, moment, part, plural, withCode } from "./texts.js";
 /** @typedef {import("./product.js").Failover} Failover */
 
 /** The number of items in a list before the user expands it. */
-const SHOWN_MAX = { failovers: 3, problems: 6, warnings: 3 };
+const SHOWN_MAX = { incidents: 3, failovers: 3, problems: 6, warnings: 3 };
 
 /** For how long a failover has a banner, unless the user dismisses it. */
 const BANNER_SECONDS = 24 * 3600;
@@ -32,8 +32,8 @@ const DIALOGS = new Map([
   ["keys_without_slots", ["Assign slots", "assign"]],
 ]);
 
-/** The remedies that can delete or hide keys. A promotion can, too, unless the dashboard has chosen its replica. */
-const LOSING_ORDERS = ["assign", "synchronize", "delete_stray_keys", "allow_eviction", "remove_proxy", "promote"];
+/** The remedies that remove something, or can delete or hide keys. A promotion can, too, unless the dashboard has chosen its replica. */
+const LOSING_ORDERS = ["assign", "synchronize", "delete_stray_keys", "allow_eviction", "remove_proxy", "remove_server", "remove_sentinel", "promote"];
 
 /** The ids of the lists that show all their items. @type {Set<string>} */
 const expanded = new Set();
@@ -55,6 +55,12 @@ export function statusOf(product) {
   Object.assign(fixed("durability"), { textContent: `Durability ${durability}`, hidden: durability === "off" });
   const all = problemsOf(product);
   const problems = all.filter((problem) => !problem.is_warning);
+  const [incident, ...others] = product.incidents ?? [];
+  if (incident) {
+    const title = others.length > 0 ? `${others.length + 1} machines are down` : incident.title;
+    const isBad = problems.some(isOutage) || [incident, ...others].some((one) => one.is_outage);
+    return isBad ? [`✕ ${title}`, "bad"] : [`▲ ${title}`, "warn"];
+  }
   if (problems.some(isOutage)) return [`✕ ${plural(problems.length, "problem")}`, "bad"];
   if (problems.length > 0) return [`▲ ${plural(problems.length, "problem")}`, "warn"];
   if (product.groups.length === 0) return ["No servers", ""];
@@ -67,8 +73,12 @@ export function showNotices(product) {
   Object.assign(fixed("failover"), { textContent: text, title: explanation, hidden: text === "" }).dataset.kind = kind;
   const all = problemsOf(product);
   const itemOf = (/** @type {Problem} */ problem) => problemItem(problem, (product.silent_primaries ?? []).map(({ replica }) => replica));
-  showList("problems", all.filter((problem) => !problem.is_warning), itemOf);
-  showList("warnings", all.filter((problem) => problem.is_warning), itemOf);
+  const incidents = product.incidents ?? [];
+  showList("incidents", incidents, (incident) => incidentItem(incident, incident.problems.map((place) => itemOf(all[place]))));
+  const explained = new Set(incidents.flatMap((incident) => incident.problems));
+  const others = all.filter((_, place) => !explained.has(place));
+  showList("problems", others.filter((problem) => !problem.is_warning), itemOf);
+  showList("warnings", others.filter((problem) => problem.is_warning), itemOf);
   const isNew = (/** @type {Failover} */ one) => Date.now() / 1000 - one.time < BANNER_SECONDS && !dismissed.includes(keyOf(one));
   showList("failovers", (product.failovers ?? []).filter(isNew), failoverItem);
 }
@@ -99,6 +109,17 @@ function viewButton(text, data) {
   const made = Object.assign(element("button", text), { type: "button" });
   Object.assign(made.dataset, data);
   return made;
+}
+
+/**
+ * @param {import("./product.js").Incident} incident
+ * @param {HTMLElement[]} consequences
+ */
+function incidentItem({ title, effect, advice, is_outage: isBad }, consequences) {
+  const line = (/** @type {string} */ label, /** @type {string} */ text) => element("p", element("strong", label), sentence(text));
+  const item = element("li", element("strong", title), line("Clients: ", effect), line("What to do: ", advice), element("ul", ...consequences));
+  item.dataset.kind = isBad ? "bad" : "warn";
+  return item;
 }
 
 /**

@@ -8,6 +8,9 @@ import { slotNumbers } from "./ranges.js";
  * @typedef {{ id: number, slots: string, is_draining?: boolean, servers: Server[] }} Group
  * @typedef {{ label: string, order: Order }} Remedy
  * @typedef {{ kind: string, text: string, is_warning: boolean, group?: ?number, remedy?: ?Remedy, choices?: Remedy[] }} Problem
+ * @typedef {{ title: string, effect: string, advice: string, is_outage: boolean, problems: number[] }} Incident
+ * @typedef {{ time: number, reason: string }} Failure
+ * @typedef {{ keys: number, bytes: number, is_copied: boolean }} Backup
  * @typedef {{ time: number, user: string, action: string, error?: string, is_queued?: boolean }} ProductEvent
  */
 
@@ -31,15 +34,25 @@ import { slotNumbers } from "./ranges.js";
  * @property {{ target: number }[]} migrations
  * @property {string[]} problems
  * @property {Problem[]} [details]
+ * @property {Incident[]} [incidents]
  * @property {string} [failover]
  * @property {string} [durability]
  * @property {Failover[]} [failovers]
  * @property {number} [last_backup]
- * @property {{ proven_restore: ?number }} [backups]
+ * @property {{ last: ?Backup, failure: ?Failure, proven_restore: ?number, restore_failure: ?Failure }} [backups]
  * @property {unknown[]} sentinels
  */
 
 export const SLOTS = 1024;
+
+/** The stored name of a product that nobody has named. The tokens of Codis depend on it. */
+const DEFAULT_NAME = "codis-demo";
+
+/**
+ * The name beside "Keyway". Empty if it would say nothing more.
+ * @param {Product} product
+ */
+export const shownName = ({ product_name: name }) => ([DEFAULT_NAME, "keyway"].includes(name) ? "" : name);
 
 /** @param {Group} [group] */
 export const sizeOf = (group) => slotNumbers(group?.slots ?? "").length;

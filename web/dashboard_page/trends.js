@@ -55,7 +55,8 @@ export function trendsPlace(group) {
  * @param {string} selector
  */
 export function nearScreen(selector) {
-  const places = [.../** @type {NodeListOf<HTMLElement>} */ (document.querySelectorAll(selector))].map((place) => {
+  const all = [.../** @type {NodeListOf<HTMLElement>} */ (document.querySelectorAll(selector))];
+  const places = all.filter((place) => place.checkVisibility()).map((place) => {
     const { top, bottom } = place.getBoundingClientRect();
     return { place, distance: Math.max(0, top - innerHeight, -bottom) };
   });

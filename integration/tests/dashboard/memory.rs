@@ -137,6 +137,8 @@ mod slow {
             it["proxies"][0]["is_online"] == true
         });
         let mut browser = open(&scene.dashboard);
+        browser.click("nav a[href$=keys]");
+        browser.wait_for("the view", "return document.getElementById('measure').checkVisibility()");
         browser.wait_for("nothing is measured", &has_text("#memory-state", "Not measured"));
         browser.click("#measure");
         browser.wait_for("the largest key", &has_text("#memory-largest tr", "<b>big"));

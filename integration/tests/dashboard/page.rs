@@ -5,6 +5,7 @@
 mod activity;
 mod notices;
 mod upkeep;
+mod views;
 
 use std::path::{Path, PathBuf};
 
@@ -26,10 +27,10 @@ pub(crate) fn pictures() -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("page")
 }
 
-/// Opens the page of a dashboard and waits for its content.
+/// Opens the view of the machines and groups, and waits for its content.
 pub(crate) fn open(dashboard: &KeywayDashboard) -> Browser {
     let mut browser = Browser::start();
-    browser.open(&format!("http://{}/", dashboard.addr()));
+    browser.open(&format!("http://{}/#/machines", dashboard.addr()));
     browser.wait_for("the page is shown", "return document.body.dataset.state === 'shown'");
     browser
 }

@@ -175,7 +175,7 @@ mod slow {
     fn a_large_product_fits_all_screens() {
         let scene = Scene::start(0, 0, 0);
         let mut browser = Browser::start();
-        browser.open(&format!("http://{}/", scene.dashboard.addr()));
+        browser.open(&format!("http://{}/#/machines", scene.dashboard.addr()));
         browser.run(&format!(
             "window.fetch = async () => new Response(JSON.stringify({}))",
             large_product()

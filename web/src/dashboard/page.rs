@@ -28,7 +28,7 @@ macro_rules! script {
     };
 }
 
-const FILES: [File; 19] = [
+const FILES: [File; 20] = [
     File {
         name: "dashboard.css",
         content_type: "text/css; charset=utf-8",
@@ -52,6 +52,7 @@ const FILES: [File; 19] = [
     script!("ranges.js"),
     script!("texts.js"),
     script!("trends.js"),
+    script!("views.js"),
 ];
 
 /// `/`: the page for browsers. Other clients are redirected to `/topom`, as by Codis.

@@ -131,7 +131,7 @@ mod slow {
         browser.screenshot(&pictures(), "dashboard-failover.png");
 
         browser.click("#failovers button");
-        browser.open(&format!("http://{}/", dashboard.addr()));
+        browser.open(&format!("http://{}/?again#/machines", dashboard.addr()));
         browser.wait_for("the page is shown again", &is_visible("#proxies a"));
         assert_eq!(browser.run(&is_visible("#failovers")), false, "the banner stays dismissed");
         expect_no_errors(&mut browser);
@@ -167,7 +167,7 @@ mod slow {
 
         browser.run("product.details.shift()");
         browser.wait_for("warnings are not healthy", &has_text("#status", "Serving, 300 warnings"));
-        browser.run("product.details = []; document.getElementById('events').scrollIntoView()");
+        browser.run("product.details = []; document.getElementById('dashboards').scrollIntoView()");
         browser.wait_for("no warnings", &has_text("#status", "Healthy"));
         let last = summary(".group[data-group=\"300\"]", "requests_per_second");
         browser.wait_for("the charts of the last group", &format!("{last} === 'max 5/s'"));
@@ -177,6 +177,8 @@ mod slow {
         assert_eq!(browser.run(most), true, "only groups near the screen are read");
 
         browser.set_width(360);
+        browser.click("nav a[href$=events]");
+        browser.wait_for("the events", &is_visible("#events time"));
         let lines = "return document.querySelector('#events time').getClientRects().length";
         assert_eq!(browser.run(lines), 1, "the time of an event does not wrap");
         browser
@@ -191,7 +193,7 @@ mod slow {
         let dashboard =
             KeywayDashboard::with_users(dir.path(), "alice:operator:secret bob:viewer:other");
         let mut browser = Browser::start();
-        browser.open(&format!("http://alice:secret@{}/", dashboard.addr()));
+        browser.open(&format!("http://alice:secret@{}/#/machines", dashboard.addr()));
         click_when_shown(&mut browser, "#welcome button");
         browser.type_keys(&format!("{} {}", servers[0].addr(), servers[1].addr()));
         confirm(&mut browser);
@@ -202,7 +204,7 @@ mod slow {
 
         // The first browser would keep its user.
         browser = Browser::start();
-        browser.open(&format!("http://bob:other@{}/", dashboard.addr()));
+        browser.open(&format!("http://bob:other@{}/#/machines", dashboard.addr()));
         browser.wait_for("the groups", &is_visible(".group[data-group=\"2\"]"));
         assert_eq!(browser.run(controls), 0);
         expect_no_errors(&mut browser);
