@@ -94,7 +94,9 @@ impl Check<'_> {
 
     fn obstacles_of_group(&self, group: &GroupReport) -> Vec<String> {
         let Some((primary, replicas)) = group.servers.split_first() else { return Vec::new() };
-        if primary.error.is_some() || primary.has_wrong_role || group.is_promoting {
+        // A server that a new leader has not asked yet has no error, and no role either.
+        let has_answered = primary.error.is_none() && !primary.role.is_empty();
+        if !has_answered || primary.has_wrong_role || group.is_promoting {
             return vec![format!("the primary {} does not serve", primary.addr)];
         }
         let mut obstacles = Vec::new();
@@ -136,6 +138,7 @@ mod tests {
     fn healthy() -> ProductReport {
         let server = |addr: &str| ServerReport {
             addr: addr.to_owned(),
+            role: "master".to_owned(),
             lag: Some(0),
             ..ServerReport::default()
         };
@@ -175,6 +178,13 @@ mod tests {
         assert_eq!(obstacles(&report, &["::2"]), 0);
         add_problem(&mut report, ProblemKind::OnlyCopy, "rediss://[::2]:6382 has the only copy");
         assert_eq!(obstacles(&report, &["::2"]), 1);
+    }
+
+    #[test]
+    fn a_primary_that_was_not_asked_yet_is_not_healthy() {
+        let mut report = healthy();
+        report.groups[0].servers[0].role.clear();
+        assert_eq!(obstacles(&report, &[]), 1);
     }
 
     #[test]
