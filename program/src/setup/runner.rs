@@ -72,7 +72,8 @@ impl Runner<'_> {
 
     fn execute_step(&self, plan: &mut Plan, step: &Step) -> Result<()> {
         let start = plan.next.unwrap_or_default();
-        if let Some(check) = step.check.as_ref().filter(|_| !self.options.no_health_checks)
+        if !self.options.no_health_checks
+            && let Some(check) = &step.check
             && !self.succeeds(check)?
         {
             bail!(

@@ -70,17 +70,22 @@ fn execute(report: &mut ProductReport, plan: &Plan<'_>) {
     }
 }
 
-fn check_removal(count: usize, replicas: usize, old: usize, is_lost: bool) {
-    let mut machines: Vec<usize> = (0..count).collect();
-    let mut report = product(&ring(&machines, replicas));
-    for group in report.groups.iter_mut().filter(|_| is_lost) {
-        for server in
-            group.servers.iter_mut().filter(|one| one.addr.starts_with(&format!("m{old}:")))
-        {
+fn lose_machine(report: &mut ProductReport, machine: usize) {
+    let prefix = format!("m{machine}:");
+    for group in &mut report.groups {
+        for server in group.servers.iter_mut().filter(|server| server.addr.starts_with(&prefix)) {
             server.error = Some("no answer".to_owned());
         }
         // The failover.
         group.servers.sort_by_key(|server| server.error.is_some());
+    }
+}
+
+fn check_removal(count: usize, replicas: usize, old: usize, is_lost: bool) {
+    let mut machines: Vec<usize> = (0..count).collect();
+    let mut report = product(&ring(&machines, replicas));
+    if is_lost {
+        lose_machine(&mut report, old);
     }
     machines.remove(old);
     let lists = ring(&machines, replicas);
