@@ -11,6 +11,7 @@
 //! Bounds: one message per worker and question. The answers omit workers that do not respond within
 //! [`WORKER_TIMEOUT`], so no caller waits for a busy worker.
 
+mod client_load;
 pub mod server_info;
 
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -282,6 +282,7 @@ impl Actor for SessionActor {
         if let Some(command) = self.cancellable.take() {
             command.abort();
         }
+        worker.stats.client_loads.note_departure(&**record);
         let connected_ms = worker.clock.now_ms().saturating_sub(record.connected_ms);
         worker.counters.connected_ms.record(connected_ms, 1);
         if let Some(setting) = reason.limit() {

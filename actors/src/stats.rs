@@ -1,5 +1,6 @@
 //! The counters, histograms and logs that all layers write. `queries` reads those of all workers.
 
+pub mod client_load;
 pub mod counter;
 pub mod error_code;
 pub mod latency;

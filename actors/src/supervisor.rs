@@ -368,6 +368,7 @@ impl SupervisorActor {
             self.report_hot_keys();
             self.worker.stats.hot_set.borrow_mut().update();
             self.worker.io.pipes.close_empty();
+            self.worker.stats.client_loads.expire(self.worker.clock.now_ms());
             self.worker.counters.busy.set(self.cpu.read());
         }
         self.offer_places();
@@ -423,6 +424,11 @@ impl SupervisorActor {
         let now_ms = self.worker.clock.now_ms();
         let line = |client: &Client| client.record.line(now_ms, &self.worker.commands);
         self.matching(filter).map(|client| (client.record.id, line(client))).collect()
+    }
+
+    /// The records of all clients.
+    pub(crate) fn records(&self) -> impl Iterator<Item = &ClientRecord> {
+        self.clients.values().map(|client| &*client.record)
     }
 
     /// The address for messages to a client.

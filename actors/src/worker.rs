@@ -44,6 +44,7 @@ use tokio::time::Instant;
 
 use crate::client::blocked_clients::BlockedClients;
 use crate::client::monitors::Monitors;
+use crate::client::record::ClientRecord;
 use crate::client::replicas::Replicas;
 use crate::hot_keys::HotKeys;
 use crate::message::request_keys::RequestKeys;
@@ -55,6 +56,7 @@ use crate::server_state::expected_primaries::ExpectedPrimaries;
 use crate::server_state::in_sync::InSyncSets;
 use crate::server_state::primary_losses::PrimaryLosses;
 use crate::server_state::turns::MoveTurns;
+use crate::stats::client_load::{ClientLoads, Load};
 use crate::stats::queue_errors::QueueErrors;
 use crate::stats::refusals::Refusals;
 use crate::stats::slow_log::{BackendNames, SlowLog};
@@ -351,6 +353,7 @@ impl Worker {
                 hot_set: RefCell::default(),
                 readiness: RefCell::default(),
                 foreign_clients: RefCell::default(),
+                client_loads: ClientLoads::default(),
             },
             servers: WorkerServers {
                 is_cluster: !shared.settings.config.cluster.is_empty(),
@@ -358,6 +361,26 @@ impl Worker {
                 ..WorkerServers::default()
             },
             shared,
+        }
+    }
+
+    /// Counts bytes that were read from a client.
+    #[inline(always)]
+    pub(crate) fn count_bytes_in(&self, client: &ClientRecord, count: usize) {
+        let bytes_in = count as u64;
+        self.counters.client_bytes_in.add(bytes_in);
+        if self.stats.client_loads.is_measuring() {
+            self.stats.client_loads.count(client.id, Load { bytes_in, ..Load::default() });
+        }
+    }
+
+    /// Counts bytes that were written to a client.
+    #[inline(always)]
+    pub(crate) fn count_bytes_out(&self, client: &ClientRecord, count: usize) {
+        let bytes_out = count as u64;
+        self.counters.client_bytes_out.add(bytes_out);
+        if self.stats.client_loads.is_measuring() {
+            self.stats.client_loads.count(client.id, Load { bytes_out, ..Load::default() });
         }
     }
 

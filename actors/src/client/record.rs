@@ -18,6 +18,7 @@ use crate::auth::login::Login;
 use crate::message::client_error::CloseReason;
 use crate::message::conn_mode::TrackingId;
 use crate::server_state::primary_losses::PrimaryLosses;
+use crate::stats::client_load::Labelled;
 use crate::worker::memory_rank::MemoryRank;
 
 /// A client that has sent nothing for this long is idle. A new session costs less than one request per second.
@@ -371,6 +372,25 @@ impl ClientRecord {
             library.version,
         );
         line
+    }
+}
+
+impl Labelled for ClientRecord {
+    fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// No client can choose the labels in parentheses, because they contain spaces.
+    fn with_labels(&self, use_labels: impl FnOnce(&str, &str)) {
+        let user = self.user.borrow();
+        let is_logged_in = self.unauthenticated_since_ms.get().is_none();
+        let user = if is_logged_in { &user } else { "(not logged in)" };
+        let name = self.name.borrow();
+        if name.is_empty() {
+            use_labels(user, &format!("(no name, from {})", self.peer.ip()));
+        } else {
+            use_labels(user, &name);
+        }
     }
 }
 

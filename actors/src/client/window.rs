@@ -46,6 +46,7 @@ use smallvec::SmallVec;
 
 use crate::io::{OutBuffer, detached};
 use crate::message::reply::{Piece, Ticket};
+use crate::stats::client_load::Load;
 use crate::stats::error_code::ErrorCode;
 use crate::stats::slow_log::Stamps;
 use crate::value_codec::ValueCodec;
@@ -460,6 +461,19 @@ impl ReplyWindow {
     pub(crate) fn take_answered(&mut self, count: impl FnMut(Answered)) {
         self.answered.iter().copied().for_each(count);
         self.answered.clear();
+    }
+
+    /// The requests and errors that [`Self::take_answered`] would count.
+    #[cold]
+    pub(crate) fn answered_load(&self) -> Load {
+        let mut load = Load::default();
+        for answered in &self.answered {
+            load.requests += u64::from(answered.count);
+            if answered.error.is_some() {
+                load.errors += u64::from(answered.count);
+            }
+        }
+        load
     }
 
     fn entry(&mut self, ticket: Ticket) -> Option<&mut Entry> {

@@ -145,7 +145,7 @@ impl SessionActor {
         }
         let (written, flushed) = self.out.poll_send(cx, &mut self.io);
         if written > 0 {
-            self.worker.counters.client_bytes_out.add(written as u64);
+            self.worker.count_bytes_out(&self.client.record, written);
             self.client.record.write_ms.set(self.worker.clock.now_ms());
         }
         let is_expanding = waits_for_client(&self.window);
@@ -346,7 +346,7 @@ impl SessionActor {
             }
             Poll::Ready(Ok(count)) => {
                 self.worker.clock.refresh();
-                self.worker.counters.client_bytes_in.add(count as u64);
+                self.worker.count_bytes_in(&self.client.record, count);
                 self.client.record.read_ms.set(self.worker.clock.now_ms());
                 self.input.missing = self.input.missing.saturating_sub(count);
             }
@@ -422,6 +422,9 @@ fn count_answered(session: &mut SessionActor) {
     // The latency includes the time in the proxy since the reply was read.
     worker.clock.refresh();
     let now_us = worker.clock.now_us();
+    if worker.stats.client_loads.is_measuring() {
+        worker.stats.client_loads.count(session.client.record.id, window.answered_load());
+    }
     window.take_answered(|answered| worker.counters.count_answered(answered, now_us));
     if window.recorder().has_slow() {
         log_slow(window.recorder(), worker, &session.client.record, wrapped(now_us));

@@ -192,7 +192,7 @@ fn take_piped(session: &mut SessionActor, piped: PipedReply) -> Result<(), Close
         missing,
         &worker.servers.first_replies,
     );
-    worker.counters.client_bytes_out.add(sent as u64);
+    worker.count_bytes_out(&session.client.record, sent);
     session.client.record.progress_ms.set(worker.clock.now_ms());
     Ok(())
 }

@@ -22,6 +22,7 @@ use crate::server_state::slot_owners::SlotOwners;
 use crate::server_state::unit_support::UnitSupport;
 use crate::servers::processes::Processes;
 use crate::servers::script_observer::ScriptObservers;
+use crate::stats::client_load::ClientLoads;
 use crate::stats::log_limit::LinesPerSecond;
 use crate::stats::readiness::Readiness;
 use crate::stats::slow_log::{BackendNames, SlowLog};
@@ -57,6 +58,8 @@ pub(crate) struct WorkerStats {
     pub(crate) readiness: RefCell<Readiness>,
     /// Limits the lines about clients with another protocol.
     pub(crate) foreign_clients: RefCell<LinesPerSecond>,
+    /// Counts the load of each client while an operator looks at it.
+    pub(crate) client_loads: ClientLoads,
 }
 
 /// What is known about the servers outside of the router.
