@@ -66,6 +66,9 @@ settings! {
     /// addresses, `localhost`, the names of the machine, and the host of `host_admin` are always
     /// accepted.
     admin_hosts: List = String::new();
+    /// The load balancer in front of the proxies, `host:port` or `rediss://host:port`. It is only
+    /// shown on the page, as the address for applications. Empty: the page shows a proxy.
+    client_addr: Text = String::new();
 
     /// Users of the dashboard: `["alice:operator:PASSWORD", "bob:viewer:PASSWORD"]`. In
     /// `KEYWAY_DASHBOARD_USERS`, separate them with commas or spaces, without quotes. Viewers may only
@@ -262,6 +265,9 @@ impl DashboardConfig {
         findings.parse_addr("admin_addr", &mut self.admin_addr, |text| own.listen_addr(text));
         let own = own.like(&self.admin_addr);
         findings.parse_optional_addr("host_admin", &mut self.host_admin, |text| own.addr(text));
+        findings.parse_optional_addr("client_addr", &mut self.client_addr, |text| {
+            Peer::SERVER.secure_addr(text)
+        });
         self.admin_hosts = admin::host_list(&self.admin_hosts);
         let coordinator = match self.coordinator_name {
             StoreName::ZooKeeper => Peer::ZOOKEEPER,

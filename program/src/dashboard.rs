@@ -89,6 +89,7 @@ async fn serve(
         secrets: AcceptedSecrets::of(config),
         has_codis_tools: config.codis_tools,
         hosts: config.admin_hosts.clone(),
+        client_addr: config.client_addr.clone(),
         set_log_level: Arc::new(move |to| level.set(to)),
         stop: Arc::clone(&stop),
         files: security.files,

@@ -10,6 +10,7 @@
 //! | `page.rs`   | the page; `explanations.rs`                                             |
 //! | `history.rs` | the last hour of requests, errors and memory, for the page              |
 //! | `memory.rs` | what fills the memory of the servers                                    |
+//! | `questions.rs` | keys, load and safety                                                |
 //! | `leader.rs` | passes requests on to the leader                                        |
 //! | `grants.rs` | extends the leases of proxies                                           |
 //! | `liveness.rs` | which servers answer this dashboard                                   |
@@ -30,6 +31,7 @@ mod metrics;
 mod orders;
 mod page;
 mod passwords;
+mod questions;
 mod report;
 mod secrets;
 mod stats;
@@ -44,9 +46,13 @@ use actix_server::Server;
 use actix_web::middleware::from_fn;
 use actix_web::{guard, web};
 use actors::audit::AuditLog;
+use admin_api::client_load::CLIENTS_PATH;
+use admin_api::hot_keys::HOT_KEYS_PATH;
 use admin_api::lease::GRANTS_PATH;
 use admin_api::liveness::LIVENESS_PATH;
 use admin_api::memory::MEMORY_PATH;
+use admin_api::safety::SAFETY_PATH;
+use admin_api::servers::FIND_PATH;
 use config::{Secret, User};
 use dashboard::stored::Dashboard;
 use dashboard::{
@@ -91,6 +97,8 @@ pub struct DashboardAdmin {
     pub has_codis_tools: bool,
     /// Additional host names, separated by commas.
     pub hosts: String,
+    /// The address of the load balancer; empty: none is known.
+    pub client_addr: String,
     /// Changes the log level.
     pub set_log_level: SetLogLevel,
     /// Notified when the process has to stop.
@@ -224,7 +232,11 @@ fn routes(app: &mut web::ServiceConfig) {
         .route("/api/keyway/product", get().to(report::page))
         .route("/api/keyway/events", get().to(report::events))
         .route("/api/keyway/history", get().to(history::page))
-        .route("/api/keyway/load", get().to(report::load))
+        .route("/api/keyway/load", get().to(questions::load))
+        .route(HOT_KEYS_PATH, get().to(questions::hot_keys))
+        .route(CLIENTS_PATH, get().to(questions::clients))
+        .route(FIND_PATH, get().to(questions::find))
+        .route(SAFETY_PATH, get().to(questions::safety))
         .route(MEMORY_PATH, get().to(memory::page))
         .route(LIVENESS_PATH, get().to(liveness::page))
         .route("/api/keyway/orders", web::post().to(orders::execute));

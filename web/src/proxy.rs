@@ -21,6 +21,7 @@
 //! | `peers.rs`       | whether only this proxy cannot confirm writes                            |
 //! | `registration.rs` | the generation of the slots, and the dashboard of this proxy            |
 //! | `find.rs`        | the slot and the server of a key                                         |
+//! | `client_load.rs` | the load of each user and client name                                    |
 //! | `coordinator.rs` | the state of the coordinator session                                     |
 //! | `debug_vars.rs`  | routes for the tools of Codis 1.9, Codis 2.0 and RebornDB                |
 //!
@@ -32,6 +33,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod backends;
+pub(crate) mod client_load;
 pub(crate) mod commands;
 pub(crate) mod coordinator;
 pub(crate) mod debug_vars;
@@ -82,6 +84,7 @@ pub fn serve(
     connections_max: usize,
 ) -> io::Result<Server> {
     let update_order = web::Data::new(UpdateOrder::default());
+    let last_measurement = web::Data::new(client_load::LastMeasurement::default());
     let logs = server::Logs { log: admin.log.clone(), audit: admin.shared.settings.audit.clone() };
     server::listen(listener, connections_max, logs, move |app| {
         let own_site =
@@ -89,6 +92,7 @@ pub fn serve(
         app.app_data(web::Data::new(admin.clone()))
             .app_data(web::Data::new(own_site))
             .app_data(update_order.clone())
+            .app_data(last_measurement.clone())
             .app_data(web::Data::new(history.clone()));
         routes(app);
     })
@@ -124,6 +128,7 @@ fn routes(app: &mut web::ServiceConfig) {
         .route("/api/proxy/stats/{xauth}/{flags}", get().to(queries::stats))
         .route("/api/proxy/slots/{xauth}", get().to(queries::slots))
         .route("/api/proxy/liveness/{xauth}", get().to(liveness::page))
+        .route("/api/proxy/clients/{xauth}", get().to(client_load::page))
         .route("/api/proxy/lease/{xauth}", put().to(lease::change))
         .route("/api/proxy/primaries/{xauth}", put().to(primaries::expect))
         .route("/api/proxy/groups/{xauth}", get().to(registration::groups))

@@ -19,6 +19,8 @@ use routing::durability::{AwaitedGroup, ClientAccess, DurabilityMode, Sightings}
 use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
 
+use crate::product::ClientPort;
+
 /// The header of a slot update with an [`Announcement`] in JSON.
 pub const GENERATION_HEADER: &str = "keyway-generation";
 
@@ -184,6 +186,11 @@ pub struct RegistrationStats {
     pub databases: Option<u32>,
     /// Its setting `key_names`. `None` from versions before 0.4.
     pub key_names: Option<String>,
+    /// What its clients need to connect. `None` from versions before 0.5.
+    pub client_port: Option<ClientPort>,
+    /// When its certificates expire, by their setting, in seconds since 1970.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub certificates: BTreeMap<String, u64>,
     /// With durable writes: what the servers have last answered it.
     #[serde(skip_serializing_if = "Sightings::is_empty")]
     pub sightings: Sightings,

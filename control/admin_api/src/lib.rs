@@ -20,6 +20,8 @@
 //! | `primaries.rs` | the processes that proxies may use as primaries                 |
 //! | `liveness.rs`  | what an observer reports about servers                          |
 //! | `incidents.rs` | the common causes of problems                            |
+//! | `safety.rs`    | what a site depends on; `machines.rs` what the loss of each machine would cost |
+//! | `client_load.rs` | the load of each user and client name                         |
 //! | `hot_keys.rs` | the keys with the most requests                           |
 //! | `readiness.rs` | the commands that would fail with several servers               |
 //! | `auth.rs`      | the token of a proxy and the xauth of a caller                  |
@@ -36,6 +38,7 @@ pub mod addresses;
 pub mod auth;
 pub mod backups;
 pub mod client;
+pub mod client_load;
 mod dashboard;
 pub mod durability;
 pub mod generation;
@@ -45,6 +48,7 @@ pub mod incidents;
 pub mod keys;
 pub mod lease;
 pub mod liveness;
+pub mod machines;
 pub mod memory;
 mod model;
 pub mod moves;
@@ -53,6 +57,7 @@ pub mod primaries;
 pub mod problems;
 pub mod product;
 pub mod readiness;
+pub mod safety;
 pub mod servers;
 #[cfg(feature = "sim")]
 pub mod sim;

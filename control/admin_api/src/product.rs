@@ -50,6 +50,9 @@ pub struct ProductReport {
     pub offline: SlotSet,
     /// The proxies.
     pub proxies: Vec<ProxyReport>,
+    /// The setting `client_addr`: the load balancer in front of the proxies. Empty: none is known.
+    #[serde(default)]
+    pub client_addr: String,
     /// The Sentinels.
     #[serde(default)]
     pub sentinels: Vec<SentinelReport>,
@@ -259,6 +262,9 @@ pub struct ProxyReport {
     pub token: String,
     /// The address for clients.
     pub addr: String,
+    /// What clients need to connect to it. `None`: unknown.
+    #[serde(default)]
+    pub client_port: Option<ClientPort>,
     /// The address of its admin API.
     pub admin_addr: String,
     /// Whether that uses HTTPS.
@@ -284,6 +290,22 @@ pub struct ProxyReport {
     pub cpu: f64,
     /// Memory in bytes.
     pub memory: u64,
+}
+
+/// What clients need to connect to a proxy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClientPort {
+    /// Whether its address for clients uses TLS.
+    pub has_tls: bool,
+    /// A second port with TLS, if that address has none.
+    pub tls_port: Option<u16>,
+    /// Whether clients with TLS must present a certificate.
+    pub needs_certificate: bool,
+    /// Whether clients must send a password.
+    pub needs_password: bool,
+    /// The user with the client password, unless that is `default`.
+    pub user: Option<String>,
 }
 
 /// Slots that are migrating together.

@@ -1,5 +1,5 @@
 //! The backends of a proxy and the location of keys: parts of `/keyway/live` and `/keyway/find`, which only
-//! Keyway has.
+//! Keyway has, and [`FIND_PATH`] of a dashboard.
 
 use std::borrow::Cow;
 
@@ -70,4 +70,35 @@ pub struct KeyLocation {
     pub migrating_from: Option<String>,
     /// The replicas.
     pub replicas: Vec<String>,
+}
+
+/// The route of a dashboard for a [`KeyReport`].
+pub const FIND_PATH: &str = "/api/keyway/find";
+
+/// The location of a key, and what its server says about it. It never contains the value.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KeyReport {
+    /// Where it belongs.
+    #[serde(flatten)]
+    pub location: KeyLocation,
+    /// `None`: it does not exist, unless that is unknown.
+    pub stored: Option<StoredKey>,
+    /// Why it is unknown whether the key exists.
+    pub unknown_because: Option<String>,
+}
+
+/// A key that exists.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StoredKey {
+    /// The server that has it. During a migration, that may be the source.
+    pub server: String,
+    /// The reply to TYPE.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// The estimate of MEMORY USAGE. `None`: the server refuses that command.
+    pub bytes: Option<u64>,
+    /// The time until it expires. `None`: it has no deadline.
+    pub ttl_ms: Option<u64>,
 }

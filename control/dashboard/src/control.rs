@@ -13,12 +13,12 @@ pub(crate) mod guard;
 mod hanging;
 pub(crate) mod histories;
 mod holds;
+mod load;
 mod lookups;
 pub(crate) mod losses;
 pub(crate) mod notes;
 pub(crate) mod primaries;
 pub(crate) mod replicas;
-mod slot_requests;
 pub(crate) mod strict;
 mod updates;
 

@@ -42,10 +42,13 @@ pub use coordinator::codis3 as stored;
 pub use error::DashboardError;
 pub use events::RequestCounts;
 pub use ha::{HaSettings, OldDashboardClient, read_product_name, replace_dead_primaries};
-pub use leader::actor::{
-    DashboardActor, Execute, GrantLease, QueryGrant, QueryLoad, QueryMemory, QueryOverview, Reload,
-    Resign,
+pub use leader::actor::questions::{
+    QueryClients, QueryHotKeys, QueryKey, QueryLoad, QueryMemory, QuerySafety,
 };
+pub use leader::actor::{
+    DashboardActor, Execute, GrantLease, QueryGrant, QueryOverview, Reload, Resign,
+};
+pub use leader::key_lookup::KeyAccess;
 pub use leader::overview::{DashboardRole, LastTerm, ProductOverview};
 
 pub use operations::keys::usage::Measured;

@@ -87,6 +87,13 @@ pub(super) async fn check(
     next.call(request).await.map(ServiceResponse::map_into_boxed_body)
 }
 
+/// The role of the user who has signed in. `None`: nobody has.
+pub(super) fn role_of(request: &HttpRequest, admin: &DashboardAdmin) -> Option<UserRole> {
+    let extensions = request.extensions();
+    let SignedIn(name) = extensions.get()?;
+    admin.users.iter().find(|user| user.name == *name).map(|user| user.role)
+}
+
 /// Whether a request needs no user.
 fn is_open(request: &HttpRequest, admin: &DashboardAdmin) -> bool {
     let path = request.path();

@@ -7,11 +7,12 @@ use config::KeyNames;
 use dashboard::{Measured, QueryMemory};
 use serde::Deserialize;
 
+use super::DashboardAdmin;
 use super::leader::pass_on;
-use super::{ACTOR_TIMEOUT, DashboardAdmin, refused};
+use super::questions::ask;
 use crate::proxy::key_names::replaced;
 use crate::shared::reply;
-use crate::shared::reply::{Refusal, Response};
+use crate::shared::reply::Response;
 
 /// Whose sums are wanted.
 #[derive(Deserialize)]
@@ -28,9 +29,7 @@ pub(super) async fn page(
     if let Some(response) = pass_on(&request, &admin, Vec::new()).await? {
         return Ok(response);
     }
-    let answer = admin.dashboard.send(QueryMemory(selection.group)).timeout(ACTOR_TIMEOUT).await;
-    let answer = answer.map_err(|_| Refusal::new("the dashboard did not respond in time"))?;
-    let measured = answer.map_err(|error| refused(&error))?;
+    let measured = ask(&admin, QueryMemory(selection.group)).await?;
     Ok(reply::compact_json(&measured.map(|it| protected(&admin, it))))
 }
 

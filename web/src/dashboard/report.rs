@@ -1,8 +1,6 @@
 //! `GET /api/keyway/product` and `/api/keyway/events`: the state of the product and its last changes, for the page and
 //! for `keyway admin`.
 
-use std::time::Duration;
-
 use actix_web::HttpRequest;
 use actix_web::web::{Data, Query};
 use admin_api::SlotSet;
@@ -13,19 +11,16 @@ use admin_api::product::{
 };
 use dashboard::stored::{ActionState, Group, GroupServer, PromotingState, Proxy, Slot, SyncState};
 use dashboard::{
-    BatchProgress, DashboardError, FailoverRecord, MonitoredGroup, Problem, ProductOverview,
-    QueryLoad, Remedy, ServerInfo, key_count,
+    BatchProgress, FailoverRecord, MonitoredGroup, Problem, ProductOverview, Remedy, ServerInfo,
+    key_count,
 };
 use routing::KeySpace;
 use serde::Deserialize;
 
 use super::leader::pass_on;
-use super::{DashboardAdmin, Outdated, refused};
+use super::{DashboardAdmin, Outdated};
 use crate::shared::reply;
 use crate::shared::reply::Response;
-
-/// The timeout for the load. A proxy that does not answer delays it by two seconds.
-const LOAD_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// See the module.
 pub(super) async fn page(request: HttpRequest, admin: Data<DashboardAdmin>) -> Response {
@@ -35,6 +30,7 @@ pub(super) async fn page(request: HttpRequest, admin: Data<DashboardAdmin>) -> R
     let (overview, outdated) = admin.last_overview().await?;
     let model = &admin.model;
     let mut report = report(&overview, &model.product_name, &model.admin_addr);
+    report.client_addr.clone_from(&admin.client_addr);
     if let Some(Outdated { seconds, error }) = outdated {
         report.outdated_for = Some(seconds);
         let text = format!(
@@ -84,19 +80,6 @@ pub(super) async fn events(
     Ok(reply::compact_json(&events))
 }
 
-/// `GET /api/keyway/load`: the requests of each slot since the start of the proxies.
-pub(super) async fn load(request: HttpRequest, admin: Data<DashboardAdmin>) -> Response {
-    if let Some(response) = pass_on(&request, &admin, Vec::new()).await? {
-        return Ok(response);
-    }
-    let load = admin.dashboard.send(QueryLoad).timeout(LOAD_TIMEOUT).await.ok().flatten();
-    let mut load = load.ok_or_else(|| refused(&DashboardError::NoLeader))?;
-    if !admin.shows_keys() {
-        load.activity.values_mut().for_each(|it| (it.hot_keys, it.slow_requests) = (None, None));
-    }
-    Ok(reply::compact_json(&load))
-}
-
 pub(super) fn report(
     overview: &ProductOverview,
     product_name: &str,
@@ -143,6 +126,7 @@ pub(super) fn report(
         groups: product.groups().map(group).collect(),
         offline: slots(&|slot| slot.group_id == 0),
         proxies: product.proxies().into_iter().map(|one| proxy(one, overview)).collect(),
+        client_addr: String::new(),
         sentinels: product.sentinels().servers.iter().map(|one| sentinel(one, overview)).collect(),
         placement: product.placement().clone(),
         presets: routing::placement::PRESETS
@@ -315,6 +299,7 @@ fn proxy(proxy: &Proxy, overview: &ProductOverview) -> ProxyReport {
         id: proxy.id,
         token: proxy.token.clone(),
         addr: proxy.proxy_addr.clone(),
+        client_port: stats.registration.and_then(|registration| registration.client_port),
         admin_addr: proxy.admin_addr.clone(),
         has_tls: admin_api::http::url_of(&proxy.admin_addr, "").starts_with("https"),
         datacenter: proxy.datacenter.clone(),

@@ -11,6 +11,23 @@ use crate::shared::reply;
 use crate::shared::reply::Response;
 use crate::shared::security::{may_see_keys, unauthorized};
 
+/// The key and the database in the query of a request. An error is the text for its sender.
+pub(crate) fn parameters(request: &HttpRequest) -> Result<(Vec<u8>, Option<u16>), &'static str> {
+    let query = request.query_string();
+    let key = key_in(query).ok_or(
+        "the parameter `key` is missing, or `hex` with two hexadecimal digits for each byte\n",
+    )?;
+    let database = query.split('&').find_map(|pair| pair.strip_prefix("database="));
+    let database =
+        database.map(str::parse).transpose().map_err(|_| "`database` must be a number\n")?;
+    Ok((key, database))
+}
+
+/// A key as the response has it.
+pub(crate) fn shown(key: &[u8]) -> String {
+    str::from_utf8(key).map_or_else(|_| crate::proxy::hot_keys::text(key), str::to_owned)
+}
+
 /// The key in a query. `web::Query` would replace bytes that are not UTF-8, and so change the slot.
 fn key_in(query: &str) -> Option<Vec<u8>> {
     query.split('&').find_map(|pair| match pair.split_once('=')? {
@@ -47,7 +64,7 @@ fn location(
 ) -> KeyLocation {
     let replicas = assignment.replica_groups.iter().flatten();
     KeyLocation {
-        key: str::from_utf8(key).map_or_else(|_| crate::proxy::hot_keys::text(key), str::to_owned),
+        key: shown(key),
         slot: slot.number(),
         rule: None,
         state: state.into(),
@@ -63,18 +80,12 @@ pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Respo
     if !may_see_keys(&request, &admin) {
         return Ok(unauthorized());
     }
-    let Some(key) = key_in(request.query_string()) else {
-        let help =
-            "the parameter `key` is missing, or `hex` with two hexadecimal digits for each byte\n";
-        return Ok(reply::text(StatusCode::BAD_REQUEST, help));
+    let (key, database) = match parameters(&request) {
+        Ok(parameters) => parameters,
+        Err(help) => return Ok(reply::text(StatusCode::BAD_REQUEST, help)),
     };
+    let database = database.unwrap_or(admin.shared.settings.database_initial);
     let view = View::now(&admin).await?;
-    let database =
-        request.query_string().split('&').find_map(|pair| pair.strip_prefix("database="));
-    let Ok(database) = database.map_or(Ok(admin.shared.settings.database_initial), str::parse)
-    else {
-        return Ok(reply::text(StatusCode::BAD_REQUEST, "`database` must be a number\n"));
-    };
     let placement = view.table.placement();
     let slots = placement.of(database);
     let (slot, rule) = (slots.current_slot_of(&key), slots.rule_of(&key).map(ToString::to_string));

@@ -29,6 +29,20 @@ pub(crate) struct Parameters {
     window: Option<u64>,
 }
 
+impl Parameters {
+    /// `None`: the window is invalid.
+    pub(crate) fn count_and_window(&self) -> Option<(usize, Window)> {
+        let seconds = self.window.unwrap_or(Window::default().seconds());
+        let window = Window::ALL.into_iter().find(|window| window.seconds() == seconds)?;
+        Some((self.n.unwrap_or(COUNT).min(COUNT_MAX), window))
+    }
+}
+
+/// The response to a request with an invalid window.
+pub(crate) fn invalid_window() -> HttpResponse {
+    HttpResponse::build(StatusCode::BAD_REQUEST).body("`window` must be 10, 60 or 300 seconds\n")
+}
+
 /// Handles the request.
 pub(crate) async fn page(
     request: HttpRequest,
@@ -38,15 +52,16 @@ pub(crate) async fn page(
     if !may_see_keys(&request, &admin) {
         return Ok(unauthorized());
     }
-    let seconds = parameters.window.unwrap_or(Window::default().seconds());
-    let Some(window) = Window::ALL.into_iter().find(|window| window.seconds() == seconds) else {
-        let help = "`window` must be 10, 60 or 300 seconds\n";
-        return Ok(HttpResponse::build(StatusCode::BAD_REQUEST).body(help));
+    let Some((count, window)) = parameters.count_and_window() else {
+        return Ok(invalid_window());
     };
-    let count = parameters.n.unwrap_or(COUNT).min(COUNT_MAX);
     let keys = admin.workers.hot_keys(count, window).await;
     let keys = lines(&keys, &slot_table(&admin).await?, &admin.shared.settings.config);
-    Ok(reply::json(&HotKeysReport { window_seconds: seconds, keys }))
+    Ok(reply::json(&HotKeysReport {
+        window_seconds: window.seconds(),
+        keys,
+        missing_proxies: Vec::new(),
+    }))
 }
 
 /// Adds the servers of the keys.

@@ -18,6 +18,8 @@ use admin_api::generation::{
     Announcement, FROM_DASHBOARD, GENERATION_HEADER, Generation, GroupsForm, Joined, KeptGroups,
     RegistrationStats,
 };
+use admin_api::product::ClientPort;
+use config::{ClientCertificates, Config};
 use slog::warn;
 use tokio::time::Instant;
 
@@ -199,6 +201,14 @@ impl Registration {
             expands_values: Some(shared.settings.config.compression != config::Compression::Off),
             databases: u32::try_from(shared.settings.databases()).ok(),
             key_names: Some(shared.settings.config.key_names.to_string()),
+            client_port: Some(client_port(&shared.settings.config, has_login)),
+            certificates: shared
+                .settings
+                .files
+                .statuses()
+                .into_iter()
+                .filter_map(|file| Some((file.setting, file.expires?)))
+                .collect(),
             sightings: shared.in_sync.probes.sightings(),
             is_cut_off: state.is_cut_off,
             placement: shared.placement.rules(),
@@ -226,6 +236,19 @@ impl Registration {
     fn state(&self) -> MutexGuard<'_, State> {
         // The value is always valid, even after a panic.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// What clients need to connect to a proxy with these settings.
+fn client_port(config: &Config, has_login: bool) -> ClientPort {
+    let has_tls = config.proxy_addr.is_empty() && !config.tls_listen.is_empty();
+    let tls_port = config.tls_listen.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+    ClientPort {
+        has_tls,
+        tls_port: if has_tls { None } else { tls_port },
+        needs_certificate: config.tls_auth_clients == ClientCertificates::Required,
+        needs_password: has_login,
+        user: Some(config.session_user.clone()).filter(|user| !matches!(&**user, "" | "default")),
     }
 }
 

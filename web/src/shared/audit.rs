@@ -146,7 +146,7 @@ fn action(request: &HttpRequest) -> String {
     let query = request
         .uri()
         .query()
-        .filter(|query| !query.is_empty() && !request.path().starts_with("/keyway/find"));
+        .filter(|query| !query.is_empty() && !request.path().contains("/keyway/find"));
     excerpt(&format!(
         "{} {}{}",
         request.method(),

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin_api::stats::Stats;
+use config::KeyNames;
+use coordinator::codis3::Proxy;
 
 use crate::clients::sentinels::SentinelState;
 use crate::clients::servers::{Observed, ServerInfo, Servers};
@@ -32,6 +34,24 @@ pub(crate) struct Observer {
 }
 
 impl Observer {
+    /// The strictest setting `key_names` of some proxies. `None`: one does not report it, and may have any.
+    pub(crate) fn key_names(&self, proxies: &[Proxy]) -> Option<KeyNames> {
+        let last = self.last.borrow();
+        let mut strictest = None;
+        for proxy in proxies {
+            let stats = last.proxies.get(&proxy.token)?.answer.as_ref().ok()?;
+            let names = match &stats.registration {
+                // A codis-proxy has no such setting.
+                None => KeyNames::Show,
+                Some(report) => [KeyNames::Show, KeyNames::Hash, KeyNames::Hide]
+                    .into_iter()
+                    .find(|names| report.key_names == Some(names.to_string()))?,
+            };
+            strictest = strictest.max(Some(names));
+        }
+        strictest
+    }
+
     /// The last answers, with those of the servers.
     pub(crate) fn observations(&self, servers: &Servers) -> Observations {
         let servers = servers

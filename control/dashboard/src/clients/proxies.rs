@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use admin_api::auth::{PROOF_HEADER, fleet_proof, proxy_xauth};
 use admin_api::client::{ApiError, AuthenticatedClient, ProxyClient, parse, successful};
+use admin_api::client_load::ClientsReport;
 use admin_api::generation::{Announcement, FROM_DASHBOARD, GroupsForm, Joined, KeptGroups};
+use admin_api::hot_keys::HotKeysReport;
 use admin_api::http::url_of;
 use admin_api::http::{HttpClient, HttpError, Method, send};
 use admin_api::lease::LeaseForm;
@@ -300,6 +302,24 @@ impl Proxies {
             activity: [(proxy.admin_addr.clone(), parse(&body).ok()?)].into(),
             ..parse(&body).ok()?
         })
+    }
+
+    /// Reads the keys with the most requests. Only proxies of Keyway count them.
+    pub(crate) async fn hot_keys(
+        &self,
+        proxy: &Proxy,
+        count: usize,
+        window_seconds: u64,
+    ) -> Option<HotKeysReport> {
+        let query = [("n", &*count.to_string()), ("window", &*window_seconds.to_string())];
+        let answer =
+            timeout(STATS_TIMEOUT, self.client(proxy).page("/keyway/hotkeys", &query)).await;
+        parse(&answer.ok()?.ok()?).ok()
+    }
+
+    /// Lets a proxy measure the load of its clients. Versions before 0.5 cannot.
+    pub(crate) async fn client_load(&self, proxy: &Proxy) -> Option<ClientsReport> {
+        self.get(proxy, "clients/{xauth}").await.ok()
     }
 
     /// Whether a proxy has unfinished moves of its own. A `codis-proxy` has none.

@@ -11,6 +11,7 @@ pub(crate) mod other_dashboards;
 mod presence;
 mod role;
 mod settings;
+mod stored_keys;
 pub(crate) mod sync_delay;
 mod writes;
 

@@ -4,8 +4,7 @@
 //! |-----------------|-------------|----------------------------------------------------------|
 //! | `Execute`       | HTTP server | the leader executes an order; others refuse it           |
 //! | `QueryOverview` | HTTP server | returns the product and its state, or the leader's address |
-//! | `QueryLoad`     | HTTP server | asks all proxies for the requests of each slot           |
-//! | `QueryMemory`   | HTTP server | returns the last measurement of the keys                 |
+//! | `actor/questions.rs` | HTTP server | the leader answers questions about keys, load and safety |
 //! | `GrantLease`    | HTTP server | extends the lease of a proxy, in every role              |
 //! | `QueryGrant`    | HTTP server | returns the time since then                              |
 //! | `Reload`        | HTTP server | the leader begins a new term, and reads the product again |
@@ -22,6 +21,8 @@
 //!
 //! Bounds: [`ORDERS_MAX`] orders at a time.
 
+pub(crate) mod questions;
+
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -36,8 +37,8 @@ use slog::{Logger, info, warn};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::clients::proxies::Proxies;
 use crate::clients::proxies::leases::{Grants, LeaseSource};
-use crate::clients::proxies::{Proxies, SlotRequests};
 use crate::clients::store::Store;
 use crate::clients::store::election::{Elected, elect, register};
 use crate::clients::store::place::Place;
@@ -46,7 +47,6 @@ use crate::error::DashboardError;
 use crate::leader::overview::{DashboardRole, LastTerm};
 use crate::leader::standby::Standby;
 use crate::leader::term::Leader;
-use crate::operations::keys::usage::Measured;
 use crate::order::{Order, OrderResult};
 use crate::product::Refusal;
 use crate::settings::DashboardSettings;
@@ -81,16 +81,6 @@ pub struct Execute {
 #[derive(Message)]
 #[rtype(result = "DashboardRole")]
 pub struct QueryOverview;
-
-/// Asks for the sum of the requests of each slot, over all proxies. `None`: this dashboard is not the leader.
-#[derive(Message)]
-#[rtype(result = "Option<SlotRequests>")]
-pub struct QueryLoad;
-
-/// Asks for the last measurement of the memory, for one group or for all.
-#[derive(Message)]
-#[rtype(result = "Result<Option<Measured>, DashboardError>")]
-pub struct QueryMemory(pub Option<u16>);
 
 /// Ends the session of this dashboard before the process stops. So another one can lead at once, and none waits for its
 /// answers.
@@ -243,29 +233,6 @@ impl Handler<QueryOverview> for DashboardActor {
             state.wait_for_leader(QUESTION_PATIENCE).await;
             state.role()
         })
-    }
-}
-
-impl Handler<QueryLoad> for DashboardActor {
-    type Result = ResponseFuture<Option<SlotRequests>>;
-
-    fn handle(&mut self, _: QueryLoad, _: &mut Self::Context) -> Self::Result {
-        let leader = match &*self.0.current.borrow() {
-            Current::Leading(leader) => Some(Rc::clone(leader)),
-            Current::Searching(_) | Current::Following(_) => None,
-        };
-        Box::pin(async move { Some(leader?.control.slot_requests().await) })
-    }
-}
-
-impl Handler<QueryMemory> for DashboardActor {
-    type Result = Result<Option<Measured>, DashboardError>;
-
-    fn handle(&mut self, QueryMemory(group): QueryMemory, _: &mut Self::Context) -> Self::Result {
-        match &*self.0.current.borrow() {
-            Current::Leading(leader) => Ok(leader.operations.usage.report(group)?),
-            Current::Searching(_) | Current::Following(_) => Err(DashboardError::NoLeader),
-        }
     }
 }
 

@@ -9,10 +9,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::problems::ProblemKind;
+use admin_api::safety::MemberReport;
 use config::FailoverMode;
 use coordinator::CoordinatorError;
 use coordinator::codis3::{Dashboard, Paths};
-use net::tls::Tls;
+use net::tls::{Tls, Validity};
 use routing::BackendAddr;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -35,8 +36,8 @@ pub(crate) struct Health {
     running: RefCell<BTreeMap<String, Dashboard>>,
     /// The dashboards that have stopped and were not replaced, the last one first.
     missing: RefCell<Vec<String>>,
-    /// With the cause.
-    silent_members: RefCell<BTreeMap<String, String>>,
+    /// The last result for each member that was asked in this term. An error has the cause.
+    members: RefCell<BTreeMap<String, Result<(), String>>>,
     store_fault: RefCell<Option<String>>,
     /// Of the members of the coordinator.
     certificates: RefCell<BTreeMap<BackendAddr, Presented>>,
@@ -46,9 +47,44 @@ pub(crate) struct Health {
 
 impl Health {
     pub(crate) fn new(place: Place) -> Self {
-        let (running, missing, silent_members, store_fault, certificates, checking) =
-            Default::default();
-        Self { place, running, missing, silent_members, store_fault, certificates, checking }
+        Self {
+            place,
+            running: RefCell::default(),
+            missing: RefCell::default(),
+            members: RefCell::default(),
+            store_fault: RefCell::default(),
+            certificates: RefCell::default(),
+            checking: Cell::default(),
+        }
+    }
+
+    /// The kind of the coordinator. `None`: the product is in a directory.
+    pub(crate) fn coordinator(&self) -> Option<String> {
+        let Place::Coordinator { kind, .. } = &self.place else { return None };
+        Some(kind.to_string())
+    }
+
+    /// The members of the coordinator.
+    pub(crate) fn members(&self) -> Vec<MemberReport> {
+        let members = self.place.members();
+        if members.is_empty() {
+            // Nobody could lead without the only member.
+            return Vec::from_iter(
+                self.place.member_addr().map(|addr| MemberReport { addr, answers: Some(true) }),
+            );
+        }
+        let results = self.members.borrow();
+        let report = |member: &Place| MemberReport {
+            addr: member.member_addr().unwrap_or_default(),
+            answers: results.get(&member.to_string()).map(Result::is_ok),
+        };
+        members.iter().map(report).collect()
+    }
+
+    /// The certificates that the members of the coordinator have presented.
+    pub(crate) fn certificates(&self) -> Vec<(BackendAddr, Validity)> {
+        let presented = self.certificates.borrow();
+        presented.iter().filter_map(|(addr, last)| Some((addr.clone(), last.validity?))).collect()
     }
 
     /// The versions of the running dashboards, by address. Empty: the product is in a directory.
@@ -80,17 +116,14 @@ impl Health {
 
     /// Checks until it is aborted.
     pub(crate) async fn run(self: Rc<Self>, control: Rc<Control>) {
-        self.silent_members.take();
+        self.members.take();
         self.store_fault.take();
         for member in self.place.members() {
             let (health, term) = (Rc::clone(&self), Rc::clone(&control));
             control.spawn(async move {
                 loop {
                     let Err(error) = health.watch_member(&term, &member).await;
-                    health
-                        .silent_members
-                        .borrow_mut()
-                        .insert(member.to_string(), error.to_string());
+                    health.members.borrow_mut().insert(member.to_string(), Err(error.to_string()));
                     sleep(PERIOD).await;
                 }
             });
@@ -143,7 +176,7 @@ impl Health {
         let session = member.connect(control.settings.timeouts).await?;
         loop {
             session.read(&node).await?;
-            self.silent_members.borrow_mut().remove(&member.to_string());
+            self.members.borrow_mut().insert(member.to_string(), Ok(()));
             sleep(PERIOD).await;
         }
     }
@@ -166,7 +199,8 @@ impl Health {
         let mut all = Vec::from_iter(fault.map(|text| {
             Problem::new(ProblemKind::Store, format!("the store ({}) {text}", self.place))
         }));
-        for (member, cause) in self.silent_members.borrow().iter() {
+        for (member, result) in self.members.borrow().iter() {
+            let Err(cause) = result else { continue };
             let text = format!(
                 "{member} does not answer ({cause}): start it again. Failovers need a majority of the members"
             );
@@ -178,10 +212,9 @@ impl Health {
             );
             all.push(Problem::new(ProblemKind::MissingDashboard, text).warning());
         }
-        all.extend(self.certificates.borrow().iter().filter_map(|(addr, presented)| {
+        all.extend(self.certificates().into_iter().filter_map(|(addr, validity)| {
             let remedy = "restart that member unless it reads its files again";
-            expiring(&format!("the coordinator {addr}"), presented.validity?, now(), remedy)
-                .map(Problem::from)
+            expiring(&format!("the coordinator {addr}"), validity, now(), remedy).map(Problem::from)
         }));
         all.extend(self.single_store(control));
         all

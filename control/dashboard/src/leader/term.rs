@@ -40,10 +40,10 @@ use crate::settings::DashboardSettings;
 pub(crate) struct Leader {
     pub(crate) control: Rc<Control>,
     pub(crate) operations: Operations,
-    observer: Rc<Observer>,
-    failover: Rc<Failover>,
+    pub(super) observer: Rc<Observer>,
+    pub(super) failover: Rc<Failover>,
     roles: Rc<Roles>,
-    health: Rc<Health>,
+    pub(super) health: Rc<Health>,
 }
 
 impl Leader {

@@ -15,6 +15,7 @@
 mod dismissals;
 mod drill;
 pub(crate) mod ends;
+pub(crate) mod power;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

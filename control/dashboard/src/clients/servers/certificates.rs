@@ -38,6 +38,11 @@ impl Presented {
 }
 
 impl Servers {
+    /// The last certificate that a server has presented.
+    pub(crate) fn certificate(&self, addr: &str) -> Option<Validity> {
+        self.contacts.borrow().get(addr)?.certificate.validity
+    }
+
     /// Updates the certificate for the next answers of a server with TLS.
     pub(crate) async fn check_certificate(&self, addr: &str) {
         let Some(parsed) = addr.parse().ok().filter(net::socket::uses_tls) else { return };

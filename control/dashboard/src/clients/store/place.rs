@@ -61,6 +61,13 @@ impl Place {
         hosts.split(',').filter(|_| hosts.contains(',')).map(member).collect()
     }
 
+    /// The host and the port of a coordinator with one member, without a scheme or a root.
+    pub(crate) fn member_addr(&self) -> Option<String> {
+        let Self::Coordinator { addrs, .. } = self else { return None };
+        let place = addrs.split_once("://").map_or(addrs.as_str(), |(_, place)| place);
+        place.trim().split('/').next().map(str::to_owned)
+    }
+
     /// The members of a coordinator that are reached with TLS.
     pub(crate) fn tls_addrs(&self) -> Vec<BackendAddr> {
         let Self::Coordinator { addrs, .. } = self else { return Vec::new() };

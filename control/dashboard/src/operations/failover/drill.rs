@@ -6,6 +6,7 @@ use admin_api::problems::ProblemKind;
 use tokio::time::timeout;
 
 use super::Failover;
+use super::power::PowerLoss;
 use crate::control::{Control, codis_proxies, histories};
 use crate::error::Result;
 use crate::order::OrderResult;
@@ -29,6 +30,16 @@ const SHARED_PROBLEMS: [ProblemKind; 5] = [
 ];
 
 impl Failover {
+    /// Why the primary of a group would not be replaced if it died now, by the last answers.
+    pub(crate) fn obstacle_now(&self, compared: &Comparison) -> Option<String> {
+        let by_circumstances = self.circumstances(compared.lineage.group, None).obstacle_if_dead();
+        match (by_circumstances.or_else(|| compared.obstacle.clone()), &compared.candidate) {
+            (Some(obstacle), _) => Some(obstacle.to_string()),
+            (None, Err(reason)) => Some(reason.clone()),
+            (None, Ok(_)) => None,
+        }
+    }
+
     /// Describes the failover of a group, with its problems.
     pub(crate) async fn drill(
         &self,
@@ -86,7 +97,8 @@ impl Failover {
         );
 
         lines.extend(codis_proxies::failover_delay(control).await);
-        lines.push(power_failure(control, &compared));
+        lines
+            .push(format!("if all machines lost power now, {}", PowerLoss::of(control, &compared)));
         lines.push("nothing was changed".to_owned());
         Ok(OrderResult::Text(lines.join("\n")))
     }
@@ -117,41 +129,6 @@ fn times(control: &Control, compared: &Comparison) -> String {
         text(timer + SWITCH_TIME),
         text(failover.after + SILENT_SWITCH_TIME)
     )
-}
-
-/// What the group would lose if all its servers lost power at once.
-fn power_failure(control: &Control, compared: &Comparison) -> String {
-    let lineage = &compared.lineage;
-    let primary = &lineage.primary;
-    let members = control.read(|product| product.durability().members(lineage.group));
-    // Without durable writes, only the primary is known to have each acknowledged write.
-    let holders = members.map_or_else(|| vec![primary.clone()], |all| all.into_keys().collect());
-    let has_each_write = |addr: &String| {
-        let record = lineage.files.get(addr).zip(control.servers.last_state(addr));
-        record.is_some_and(|(record, state)| record.has_each_write && record.is_file_of(&state))
-    };
-    let loss = |addr: &String| match control.servers.last_state(addr) {
-        None => format!("{addr} does not answer, so its loss is unknown"),
-        Some(state) if state.persistence.has_each_write() => {
-            format!("{addr} has not written its file since its last synchronization")
-        }
-        Some(state) => format!("{addr} may lose {}", state.persistence),
-    };
-
-    let result = if holders.iter().any(has_each_write) {
-        let caveat = if control.is_durable() {
-            ""
-        } else {
-            ", if the primary returns. Without durable writes, a replica may lack some"
-        };
-        format!("no acknowledged write would be lost (appendfsync always){caveat}")
-    } else if holders.is_empty() {
-        "the loss is unknown, because no server is in sync yet".to_owned()
-    } else {
-        let losses = Vec::from_iter(holders.iter().map(loss)).join("; ");
-        format!("acknowledged writes could be lost: {losses}")
-    };
-    format!("if all machines lost power now, {result}")
 }
 
 /// What the candidate lacks.

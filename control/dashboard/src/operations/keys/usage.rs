@@ -6,7 +6,6 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use admin_api::memory::{MeasuredGroup, MemoryReport};
-use admin_api::stats::Stats;
 use config::KeyNames;
 use futures_util::future::join_all;
 use tokio::sync::{Notify, Semaphore};
@@ -132,24 +131,7 @@ impl Usage {
             hidden_because: None,
             usage: Tally::usage(&Vec::from_iter(tallies.iter().map(|it| &**it))),
         };
-        Ok(Some((report, self.key_names())))
-    }
-
-    /// The strictest setting of all proxies. One that does not report it may have any.
-    fn key_names(&self) -> Option<KeyNames> {
-        let of = |stats: &Stats| match &stats.registration {
-            // A codis-proxy has no such setting.
-            None => Some(KeyNames::Show),
-            Some(report) => [KeyNames::Show, KeyNames::Hash, KeyNames::Hide]
-                .into_iter()
-                .find(|it| report.key_names == Some(it.to_string())),
-        };
-        self.observer.read(|last| {
-            let proxies = self.control.all_proxies();
-            let all =
-                proxies.iter().map(|it| of(last.proxies.get(&it.token)?.answer.as_ref().ok()?));
-            all.collect::<Option<Vec<_>>>()?.into_iter().max()
-        })
+        Ok(Some((report, self.observer.key_names(&self.control.all_proxies()))))
     }
 }
 
