@@ -1,9 +1,7 @@
 //! `maintenance` and `drill`, for one server or group, and for all servers of a host.
 
-use std::collections::BTreeSet;
-
-use admin_api::problems::ProblemKind;
-use admin_api::product::{GroupReport, ProductReport, ServerReport};
+use admin_api::machines::{Machine, Observers};
+use admin_api::product::GroupReport;
 use anyhow::{Result, bail, ensure};
 use dashboard::Order;
 use routing::machine_of;
@@ -16,13 +14,11 @@ pub(super) fn is_on(addr: &str, host: &str) -> bool {
     machine_of(addr) == machine_of(&format!("{host}:1"))
 }
 
-/// The servers of a host, its primaries first.
-fn servers_on<'r>(report: &'r ProductReport, host: &str) -> Result<Vec<&'r str>> {
-    let all = report.groups.iter().flat_map(|group| group.servers.iter().enumerate());
-    let mut own = Vec::from_iter(all.filter(|(_, server)| is_on(&server.addr, host)));
-    ensure!(!own.is_empty(), "no group has a server on {host}: `status` shows their addresses");
-    own.sort_by_key(|(place, _)| *place);
-    Ok(own.into_iter().map(|(_, server)| server.addr.as_str()).collect())
+/// The servers of a host, its primaries first. It is an error if there are none.
+fn servers_on<'r>(machine: &Machine<'r>, host: &str) -> Result<Vec<&'r str>> {
+    let servers = machine.servers();
+    ensure!(!servers.is_empty(), "no group has a server on {host}: `status` shows their addresses");
+    Ok(servers)
 }
 
 pub(super) async fn maintain(dashboard: &Client<'_>, place: &Place) -> Result<String> {
@@ -34,7 +30,8 @@ pub(super) async fn maintain(dashboard: &Client<'_>, place: &Place) -> Result<St
         Place::Either(addr) => addr.host(),
     };
     let report = dashboard.next_product().await?;
-    let servers = servers_on(&report, host)?;
+    let machine = Machine::new(&report, host);
+    let servers = servers_on(&machine, host)?;
     if let Place::Either(addr) = place
         && servers.contains(&addr.as_str())
     {
@@ -45,11 +42,8 @@ pub(super) async fn maintain(dashboard: &Client<'_>, place: &Place) -> Result<St
         }
         return one(addr.as_str()).await;
     }
-    // The machine may have a member of the coordinator, too.
-    let is_elsewhere = |text: &str| !text.split(' ').any(|word| is_on(word, host));
-    let mut silent = report.details.iter().filter(|it| it.kind == ProblemKind::SilentMember);
-    if let Some(problem) = silent.find(|it| is_elsewhere(&it.text)) {
-        bail!("do not stop {host}: {}. To go on anyway, name its servers one by one", problem.text);
+    if let Some(obstacle) = machine.maintenance_obstacle() {
+        bail!("do not stop {host}: {obstacle}. To go on anyway, name its servers one by one");
     }
     // A machine that shuts down stops all servers, so one refusal must not keep the other primaries there.
     let (mut lines, mut refusals) = (Vec::new(), Vec::new());
@@ -76,54 +70,45 @@ pub(super) async fn drill(dashboard: &Client<'_>, subject: &GroupOrHost) -> Resu
         GroupOrHost::Host(host) => host,
     };
     let report = dashboard.next_product().await?;
-    servers_on(&report, host)?;
-    let mut lines = vec![format!("if the machine {host} were lost now:"), observers(&report, host)];
-    lines.extend(report.groups.iter().filter_map(|group| copies(&report, group, host)));
+    let machine = Machine::new(&report, host);
+    servers_on(&machine, host)?;
+    let mut lines = vec![
+        format!("if the machine {host} were lost now:"),
+        observers(&machine.other_observers()),
+    ];
+    let groups = report.groups.iter().filter(|group| machine.has_server_of(group));
+    lines.extend(groups.map(|group| copies(&machine, group)));
     lines.push("- not checked: most members of a coordinator must be on other machines".to_owned());
-    for group in &report.groups {
-        if group.servers.first().is_some_and(|primary| is_on(&primary.addr, host)) {
-            let text = dashboard.text_of(&Order::Drill { group: group.id }).await?;
-            lines.push(format!("\n{}", text.trim_end_matches("\nnothing was changed")));
-        }
+    for group in report.groups.iter().filter(|group| machine.has_primary_of(group)) {
+        let text = dashboard.text_of(&Order::Drill { group: group.id }).await?;
+        lines.push(format!("\n{}", text.trim_end_matches("\nnothing was changed")));
     }
     Ok(lines.join("\n") + "\nnothing was changed")
 }
 
 /// Whether enough dashboards and proxies would remain for a failover.
-fn observers(report: &ProductReport, host: &str) -> String {
-    let dashboards = BTreeSet::from_iter(report.dashboards.iter().chain([&report.leader]));
-    let leaders = dashboards.iter().filter(|addr| !is_on(addr, host)).count();
-    let proxies = report.proxies.iter().filter(|it| !is_on(&it.admin_addr, host));
-    let proxies = proxies.filter(|proxy| proxy.error.is_none()).count();
-    let effect = match () {
-        () if proxies == 0 => ": NO CLIENT WOULD BE SERVED",
-        () if leaders == 0
-            || (leaders + proxies) * 2 <= dashboards.len() + report.proxies.len() =>
-        {
-            ": NO PRIMARY WOULD BE REPLACED"
-        }
-        () => "",
+fn observers(remaining: &Observers) -> String {
+    let effect = if remaining.proxies == 0 {
+        ": NO CLIENT WOULD BE SERVED"
+    } else if remaining.can_fail_over() {
+        ""
+    } else {
+        ": NO PRIMARY WOULD BE REPLACED"
     };
+    let Observers { dashboards, dashboards_before, proxies, proxies_before } = remaining;
     format!(
-        "- {leaders} of {} dashboards and {proxies} of {} proxies would remain{effect}",
-        dashboards.len(),
-        report.proxies.len()
+        "- {dashboards} of {dashboards_before} dashboards and {proxies} of {proxies_before} proxies would remain{effect}"
     )
 }
 
-/// What a group would lose.
-fn copies(report: &ProductReport, group: &GroupReport, host: &str) -> Option<String> {
-    let (lost, others): (Vec<_>, Vec<_>) =
-        group.servers.iter().enumerate().partition(|(_, server)| is_on(&server.addr, host));
-    let role = if lost.first()?.0 == 0 { "its primary" } else { "a replica" };
-    let has_keys = |(place, server): &&(usize, &ServerReport)| match place {
-        0 => server.error.is_none(),
-        _ => report.is_synchronized(server),
+/// What a group would lose with a machine.
+fn copies(machine: &Machine<'_>, group: &GroupReport) -> String {
+    let role = if machine.has_primary_of(group) { "its primary" } else { "a replica" };
+    let kept = machine.other_copies(group);
+    let rest = if kept.is_empty() {
+        "NO OTHER MACHINE IS KNOWN TO HAVE ITS KEYS".to_owned()
+    } else {
+        format!("its keys remain on {}", kept.join(", "))
     };
-    let kept = Vec::from_iter(others.iter().filter(has_keys).map(|(_, it)| it.addr.as_str()));
-    let rest = match kept.is_empty() {
-        true => "NO OTHER MACHINE IS KNOWN TO HAVE ITS KEYS".to_owned(),
-        false => format!("its keys remain on {}", kept.join(", ")),
-    };
-    Some(format!("- group {} would lose {role}, and {rest}", group.id))
+    format!("- group {} would lose {role}, and {rest}", group.id)
 }
