@@ -3,7 +3,7 @@
 
 use admin_api::hot_keys::{HotKeyLine, HotKeysReport};
 use admin_api::readiness::{ReadinessReport, UnreadyCommand};
-use admin_api::servers::{BackendReport, KeyLocation};
+use admin_api::servers::{BackendReport, KeyLocation, KeyReport};
 use admin_api::stats::{CommandOps, Stats};
 use admin_api::{Model, SlotForm};
 
@@ -78,12 +78,36 @@ fn commands(commands: &[CommandOps]) -> Vec<Vec<Cell>> {
 
 /// The location of a key.
 pub(crate) fn location(location: &KeyLocation, has_colours: bool) -> String {
+    lay_out(&location_rows(location), has_colours)
+}
+
+/// The location of a key, and what its server says about it.
+pub(crate) fn key_report(report: &KeyReport, has_colours: bool) -> String {
+    let mut rows = location_rows(&report.location);
+    match (&report.stored, &report.unknown_because) {
+        (Some(stored), _) => {
+            if report.location.primary.as_ref() != Some(&stored.server) {
+                rows.push(line("stored on", &stored.server));
+            }
+            let size = stored.bytes.map(|bytes| format!("about {bytes} bytes"));
+            let deadline = stored.ttl_ms.map(|ttl_ms| format!("in {} s", ttl_ms.div_ceil(1000)));
+            rows.push(line("type", &stored.kind));
+            rows.push(line("size", size.as_deref().unwrap_or("unknown")));
+            rows.push(line("expires", deadline.as_deref().unwrap_or("never")));
+        }
+        (None, Some(reason)) => rows.push(line("exists", &format!("unknown: {reason}"))),
+        (None, None) => rows.push(line("exists", "no")),
+    }
+    lay_out(&rows, has_colours)
+}
+
+fn location_rows(location: &KeyLocation) -> Vec<Vec<Cell>> {
     let KeyLocation { key, slot, state, primary, migrating_from, .. } = location;
     let mut rows = vec![line("key", key), line("slot", &slot.to_string()), line("state", state)];
     rows.extend(location.rule.iter().map(|rule| line("rule", rule)));
     rows.extend(primary.iter().map(|addr| line("server", addr)));
     rows.extend(migrating_from.iter().map(|addr| line("migrating from", addr)));
-    lay_out(&rows, has_colours)
+    rows
 }
 
 /// The backends of a proxy, starting with those that are down.

@@ -114,6 +114,8 @@ pub(crate) enum AdminCommand {
     /// Show the state of all backends, starting with those that are down
     Backends,
     /// Show the slot and the server of a key
+    ///
+    /// With --dashboard, also show its type, size and deadline.
     Find {
         /// The key
         key: std::ffi::OsString,
@@ -135,6 +137,8 @@ pub(crate) enum AdminCommand {
         command: PlacementCommand,
     },
     /// Show the keys with the most requests
+    ///
+    /// With --dashboard, add up all proxies, and show the keys with at least one request per second.
     Hotkeys {
         /// The number of keys
         #[arg(default_value = "10")]

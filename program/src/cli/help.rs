@@ -7,8 +7,9 @@ use clap::{Arg, Command};
 const GENERAL_OPTIONS: &str = "General options";
 
 /// The headings and their commands.
-const TASKS: [(&str, &[&str]); 7] = [
-    ("Look at a proxy", &["stats", "backends", "find", "hotkeys", "ping"]),
+const TASKS: [(&str, &[&str]); 8] = [
+    ("Look at a proxy", &["stats", "backends", "ping"]),
+    ("Look at keys, with or without a dashboard", &["find", "hotkeys"]),
     ("Move slots, with or without a dashboard", &["slots", "readiness", "placement"]),
     ("Control a proxy", &["shutdown", "loglevel", "reset"]),
     (

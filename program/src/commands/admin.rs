@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use self::target::{authenticate, manager};
 use super::placement::{self, Owner};
-use super::product;
+use super::product::{self, lookups};
 use crate::admin::client::{Client, Proxy};
 use crate::admin::tables;
 use crate::cli::settings::usage_error_of;
@@ -97,9 +97,7 @@ async fn run_for_proxy(args: &AdminArgs, config: Option<Config>) -> Result<(), F
         return run_on_dashboard(args, &dashboard, proxy).await;
     }
     if !args.dashboard.is_empty() && args.proxy.is_empty() {
-        let text = "this command concerns one proxy: name it with --proxy, or see `keyway admin --help` \
-                    for the commands of a dashboard";
-        return Err(Failure::Usage(usage_error_of("admin", text)));
+        return run_for_all_proxies(args, config.as_ref()).await;
     }
     if let AdminCommand::Slots { command: Some(command) } = &args.command {
         if matches!(command, SlotsCommand::Forget { .. }) {
@@ -139,6 +137,30 @@ async fn run_for_proxy(args: &AdminArgs, config: Option<Config>) -> Result<(), F
     };
     let end = if text.ends_with('\n') { "" } else { "\n" };
     Ok(output::print(format!("{text}{end}").as_bytes())?)
+}
+
+/// Runs a command of a proxy for which only dashboards are named.
+async fn run_for_all_proxies(args: &AdminArgs, config: Option<&Config>) -> Result<(), Failure> {
+    let addr = async || target::dashboard(args, config).await;
+    let client =
+        |addr| product::Client::new(addr, args.login.as_deref()).with_others(&args.dashboard);
+    let chosen;
+    let text = match &args.command {
+        AdminCommand::Find { key, database } => {
+            chosen = addr().await?;
+            lookups::find(&client(&chosen), key, *database, args.json).await?
+        }
+        AdminCommand::Hotkeys { count, window } => {
+            chosen = addr().await?;
+            lookups::hot_keys(&client(&chosen), *count, window, args.json).await?
+        }
+        _ => {
+            let text = "this command concerns one proxy: name it with --proxy, or see `keyway admin --help` \
+                        for the commands of a dashboard";
+            return Err(Failure::Usage(usage_error_of("admin", text)));
+        }
+    };
+    Ok(output::print(text.as_bytes())?)
 }
 
 /// The first proxy runs a command for all, but each changes its own records.
@@ -218,12 +240,8 @@ async fn request(
             proxy.page("/keyway/hotkeys", &[("n", &count), ("window", window)]).await
         }
         AdminCommand::Find { key, database } => {
-            let digits = key.as_encoded_bytes().iter().map(|byte| format!("{byte:02x}"));
-            let digits = digits.collect::<Vec<_>>().concat();
-            let parameter = key.to_str().map_or(("hex", digits.as_str()), |text| ("key", text));
-            let database = database.map(|number| number.to_string());
-            let query: Vec<_> =
-                database.iter().map(|it| ("database", it.as_str())).chain([parameter]).collect();
+            let query = lookups::find_query(key, *database);
+            let query: Vec<_> = query.iter().map(|(name, value)| (*name, value.as_str())).collect();
             proxy.page("/keyway/find", &query).await
         }
         AdminCommand::Fill { .. } => {

@@ -7,6 +7,7 @@ mod ensure;
 mod health;
 mod import;
 pub(super) mod keys;
+pub(super) mod lookups;
 mod machines;
 mod orders;
 mod progress;
