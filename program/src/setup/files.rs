@@ -259,6 +259,11 @@ fn keyway_settings(site: &Site, host: &Host, values: &Values) -> String {
     if site.has_failover_settings() && !site.is_cache {
         settings += PATIENT_FAILOVER;
     }
+    if site.has_failover_settings()
+        && let Some(balancer) = site.balancers.first()
+    {
+        settings.extend(["client_addr = \"", &balancer.bracketed(), ":6379\"\n"]);
+    }
     if host.ip().is_none() {
         settings += "proxy_addr = \"0.0.0.0:19000\"\nadmin_addr = \"0.0.0.0:11080\"\ndashboard_listen = \"0.0.0.0:18080\"\n";
     }

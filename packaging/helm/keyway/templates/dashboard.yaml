@@ -8,7 +8,8 @@
 {{- end }}
 {{- $service := printf "%s-dashboard" $name }}
 {{- $hosts := printf "%s, %s.%s, %s.%s.svc, %s" $service $service .Release.Namespace $service .Release.Namespace (include "keyway.dashboard" .) }}
-{{- $defaults := dict "admin_hosts" $hosts }}
+{{- $clients := printf "%s.%s:%d" $name (include "keyway.domain" .) (int .Values.proxy.service.port) }}
+{{- $defaults := dict "admin_hosts" $hosts "client_addr" $clients }}
 {{- if or .Values.valkey.enabled .Values.highAvailability }}{{ $_ := set $defaults "failover" "on" }}{{ end }}
 {{- if include "keyway.outlastsFailovers" . }}{{ $_ := set $defaults "failover_hold" "12s" }}{{ end }}
 {{- if $coordinator.name }}
