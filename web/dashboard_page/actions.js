@@ -3,6 +3,7 @@
 import { allowed, ask, check, field, inform, input, refresh, select, showRefusal, startDialog, value } from "./dialog.js";
 import { byId, sentence } from "./elements.js";
 import { assign, drill, maintain, remedy, removeGroup, replicaReads } from "./group_dialogs.js";
+import { maintainMachine } from "./machines.js";
 import { addRules, removeRule, suggestRules } from "./placement.js";
 import { sizeOf, targetsFor } from "./product.js";
 import { slotNumbers } from "./ranges.js";
@@ -76,6 +77,7 @@ const dialogs = {
   },
   assign: ({ group }) => assign(productOf(), groupOf(group)),
   maintain: ({ group, addr }) => maintain(groupOf(group), addr),
+  "maintain-machine": ({ name }) => maintainMachine(name),
   drill: ({ group }) => drill(groupOf(group), send),
   "replica-reads": ({ group }) => replicaReads(groupOf(group)),
   remedy: ({ text, label, order: json }) => {

@@ -1,22 +1,20 @@
 // Latency, hot keys and slow requests of all proxies together, and the versions of proxies and dashboards.
 
-import { address, cell, element, emptyRow, labelled, showChildren } from "./elements.js";
+import { address, cell, element, emptyRow, labelled, sentence, showChildren } from "./elements.js";
 import * as numbers from "./numbers.js";
-import { fixed, moment, plural } from "./texts.js";
+import { fixed, moment, plural, withoutProxies } from "./texts.js";
+import { whileShown } from "./views.js";
 
 /**
  * @typedef {{ key: string, server: ?string, requests_per_second: number }} HotKey
  * @typedef {{ request: string, unix_s: number, total_us: number }} SlowRequest
- * @typedef {{ version: string, run_id: string, latency: number[][], hot_keys: ?HotKey[], slow_requests: ?SlowRequest[] }} Activity
+ * @typedef {{ version: string, run_id: string, latency: number[][], slow_requests: ?SlowRequest[] }} Activity
  * @typedef {Record<string, Activity>} Activities by the admin address of their proxy
  */
 
 /** Each request makes the dashboard ask all proxies. */
 const REFRESH_MS = 5000;
 const ROWS_MAX = 10;
-
-/** A key with fewer requests per second is not hot, even if no other one has more. */
-const HOT_RATE_MIN = 1;
 
 /** @type {Activities} */
 let last = {};
@@ -41,13 +39,10 @@ export async function showActivity({ leader, dashboard_versions: versions = {}, 
   fixed("latency-number").textContent = highest;
   fixed("latency").textContent = `${others} · from ${all.length} of ${plural(proxies.length, "proxy")}`;
   last = now;
-  const empty = all.length === 0 ? "Unknown." : all[0].hot_keys ? "None." : "Keys are only shown if the dashboard has users.";
-  const show = (/** @type {string} */ id, /** @type {HTMLElement[]} */ rows) => showChildren(fixed(id), rows.length > 0 ? rows : [emptyRow(3, empty)]);
-  show("hot-keys", hottest(all).map((hot) =>
-    element("tr", address(hot.key), labelled("Server", hot.server ?? "–"), cell("Requests", numbers.rate(hot.requests_per_second)))));
+  const empty = all.length === 0 ? "Unknown." : all[0].slow_requests ? "None." : "Keys are only shown if the dashboard has users.";
   const slowest = all.flatMap((one) => one.slow_requests ?? []).sort((a, b) => b.total_us - a.total_us).slice(0, ROWS_MAX);
-  show("slow-requests", slowest.map((slow) =>
-    element("tr", address(slow.request), labelled("Time", moment(slow.unix_s)), cell("Duration", numbers.time(slow.total_us)))));
+  const rows = slowest.map((slow) => element("tr", address(slow.request), labelled("Time", moment(slow.unix_s)), cell("Duration", numbers.time(slow.total_us))));
+  showChildren(fixed("slow-requests"), rows.length > 0 ? rows : [emptyRow(3, empty)]);
 }
 
 /**
@@ -62,13 +57,13 @@ function latency(now) {
   return [time(0.99), `p50 ${time(0.5)}, p99.9 ${time(0.999)}`];
 }
 
-/** @param {Activity[]} all */
-function hottest(all) {
-  /** @type {Map<string, HotKey>} */
-  const sums = new Map();
-  for (const hot of all.flatMap((one) => one.hot_keys ?? [])) {
-    sums.set(hot.key, { ...hot, requests_per_second: hot.requests_per_second + (sums.get(hot.key)?.requests_per_second ?? 0) });
+export const showHotKeys = whileShown(["activity-card"], REFRESH_MS / 2, async (/** @type {import("./product.js").Request} */ request) => {
+  try {
+    const { keys, missing_proxies: missing } = /** @type {{ keys: HotKey[], missing_proxies?: string[] }} */ (await request("/api/keyway/hotkeys"));
+    const rows = keys.map((hot) => element("tr", address(hot.key), labelled("Server", hot.server ?? "–"), cell("Requests", numbers.rate(hot.requests_per_second))));
+    const remark = withoutProxies(missing) || (rows.length === 0 && "No key has one request per second.");
+    showChildren(fixed("hot-keys"), remark ? [...rows, emptyRow(3, remark)] : rows);
+  } catch (error) {
+    showChildren(fixed("hot-keys"), [emptyRow(3, sentence(/** @type {Error} */ (error).message.replaceAll("`", "")))]);
   }
-  const hot = [...sums.values()].filter((one) => one.requests_per_second >= HOT_RATE_MIN);
-  return hot.sort((a, b) => b.requests_per_second - a.requests_per_second).slice(0, ROWS_MAX);
-}
+});

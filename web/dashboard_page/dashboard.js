@@ -3,15 +3,19 @@
 // `actions.js` has the dialogs that change the product.
 
 import { startActions } from "./actions.js";
-import { showActivity, versionOf } from "./activity.js";
+import { showActivity, showHotKeys, versionOf } from "./activity.js";
 import { SlotMap, groupColor } from "./charts.js";
+import { showClients } from "./clients.js";
+import { showConnect, startConnect } from "./connect.js";
 import { Unconfirmed } from "./dialog.js";
-import { address, badge, button, byId, cell, element, emptyRow, labelled, showChildren } from "./elements.js";
+import { address, badge, button, byId, cell, element, emptyRow, labelled, showChildren, unbroken } from "./elements.js";
 import { showEvents } from "./events.js";
 import { showGroups } from "./groups.js";
 import { showBackups } from "./backups.js";
 import { showImport } from "./import.js";
 import { addLoad, busiestSlots, loadColors, loadOf } from "./load.js";
+import { startLookup } from "./lookup.js";
+import { showMachines } from "./machines.js";
 import { showMemory, startMemory } from "./memory.js";
 import { showNotices, startNotices, statusOf } from "./notices.js";
 import * as numbers from "./numbers.js";
@@ -19,6 +23,7 @@ import { showOverview } from "./overview.js";
 import { showPlacement } from "./placement.js";
 import { SLOTS, shownName } from "./product.js";
 import { slotNumbers } from "./ranges.js";
+import { showSafety, startSafety, updateSafety } from "./safety.js";
 import { livePageLink, plural, withCode } from "./texts.js";
 import { redrawTrends, showTrends } from "./trends.js";
 import { startViews } from "./views.js";
@@ -105,14 +110,18 @@ function show(product) {
   byId("product").textContent = shownName(product);
   const online = product.proxies.filter((proxy) => proxy.is_online);
   const ops = online.reduce((sum, proxy) => sum + proxy.ops, 0);
-  byId("subtitle").textContent = `${plural(product.groups.length, "group")}, ${plural(product.proxies.length, "proxy")}, `
+  const subtitle = `${plural(product.groups.length, "group")}, ${plural(product.proxies.length, "proxy")}, `
     + `${numbers.count(ops)} requests/s · dashboard ${product.leader}`
     + (product.dashboards?.length > 1 ? `, leader of ${product.dashboards.length}` : "");
+  showChildren(byId("subtitle"), unbroken(subtitle));
   setState("shown", ...statusOf(product));
   showNotices(product);
   byId("welcome").hidden = product.groups.length > 0;
-  for (const id of ["overview", "machines-card", "slots-card", "history-card", "groups-card", "memory-card", "placement-card"]) byId(id).hidden = product.groups.length === 0;
+  for (const id of ["overview", "site", "lookup-card", "machines-card", "slots-card", "history-card", "groups-card", "memory-card", "placement-card"]) byId(id).hidden = product.groups.length === 0;
+  byId("clients-card").hidden = product.proxies.length === 0;
   showOverview(product);
+  showConnect(product);
+  showSite();
   placeSlots(product);
   showImport(product.import);
   showBackups(product);
@@ -126,6 +135,19 @@ function show(product) {
   showTrends(product, request);
   showActivity(product, request);
   showMemory(request);
+  askForView();
+}
+
+function showSite() {
+  showSafety(product);
+  showMachines(product);
+}
+
+/** Requests what only the current view needs. */
+function askForView() {
+  updateSafety(showSite);
+  showHotKeys(request);
+  showClients(request);
 }
 
 /** The map and the migrations come first while slots move. */
@@ -212,7 +234,7 @@ function migrationRow(migration) {
 }
 
 function showProxies({ proxies, leader, dashboards }) {
-  byId("proxy-command").textContent = `keyway proxy --dashboard ${dashboards?.join(",") || leader}`;
+  showChildren(byId("proxy-command"), unbroken(`keyway proxy --dashboard ${dashboards?.join(",") || leader}`));
   const rows = proxies.map((proxy) => {
     const state = proxy.error ? badge("✕ down", "bad") : proxy.is_draining ? badge("draining", "warn") : proxy.is_online ? badge("online", "good") : badge("starting", "warn");
     const remove = button("Remove", "remove-proxy", { token: proxy.token, addr: proxy.admin_addr, ...(proxy.error && { isDown: true }) });
@@ -241,9 +263,13 @@ function showSentinels(sentinels) {
 
 startViews(() => {
   if (product) showGroups(product);
+  if (product) askForView();
   redraw();
 });
 startNotices(() => product);
 startMemory(request);
+startSafety(request);
+startLookup(request);
+startConnect(() => product);
 startActions(() => product, (order, isConfirmed) => request(`/api/keyway/orders${isConfirmed ? "?confirm=true" : ""}`, order).finally(update));
 update();

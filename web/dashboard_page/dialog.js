@@ -14,7 +14,8 @@ import { fixed, part, withCode } from "./texts.js";
  * @property {string} confirm The label of the button.
  * @property {HTMLElement[]} [fields]
  * @property {() => string} [effect] What will happen with the current values.
- * @property {() => ?Order} [order] Without it, the dialog only informs.
+ * @property {() => ?Order} [order] Without it and `execute`, the dialog only informs.
+ * @property {(send: (order: Order) => Promise<unknown>) => Promise<string>} [execute] Sends several orders instead, and returns their result.
  * @property {() => ?Order} [check] An order that changes nothing, and is refused if `order` would be.
  * @property {(result: unknown) => string} [checked] What the result of `check` adds to the effect.
  */
@@ -86,7 +87,7 @@ export function select(name, options, selected) {
 /** @param {Question} question */
 export function ask(question) {
   open = question;
-  fixed("dialog-cancel").hidden = !question.order;
+  fixed("dialog-cancel").hidden = !question.order && !question.execute;
   fixed("dialog-title").textContent = question.title;
   fixed("dialog-fields").replaceChildren(...question.fields ?? []);
   setBusy(false);
@@ -166,10 +167,10 @@ async function submit() {
   setBusy(true);
   try {
     order = question?.order?.();
-    if (!question || !order) return dialog.close();
+    if (!question || (!order && !question.execute)) return dialog.close();
     const isConfirmed = consent.checked && risky === JSON.stringify(order);
     await checking;
-    const result = await send(order, isConfirmed);
+    const result = await (order ? send(order, isConfirmed) : question.execute?.(send));
     if (open !== question) return;
     if (typeof result === "string" && result !== "OK") inform(question.title, sentence(result));
     else dialog.close();

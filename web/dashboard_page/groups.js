@@ -2,7 +2,7 @@
 
 import { fullness } from "./capacity.js";
 import { groupColor } from "./charts.js";
-import { badge, byId, button, element, showChildren } from "./elements.js";
+import { badge, byId, button, element, showChildren, unbroken } from "./elements.js";
 import * as numbers from "./numbers.js";
 import { sizeOf } from "./product.js";
 import { part, plural, withCode } from "./texts.js";
@@ -107,7 +107,7 @@ function serverItem(server, place, group) {
   const isDown = error && (isPrimary || !isInMaintenance);
   const state = isDown ? badge(`✕ ${name} down`, "bad") : badge(wrong ? `▲ ${name}` : name, wrong ? "warn" : error ? "" : "good");
   const lag = behind(server, isPrimary);
-  const line = part("div", "line", state, part("span", "address", addr));
+  const line = part("div", "line", state, part("span", "address", ...unbroken(addr)));
   if (isInMaintenance) line.append(badge("in maintenance", "warn"));
   else if (servesReads && !isPrimary) line.append(part("span", "hint", "serves reads"));
   line.append(serverButtons(server, isPrimary, wrong || lag === "not connected", group));

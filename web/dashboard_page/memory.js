@@ -10,7 +10,7 @@ import { fixed, moment, part, withCode } from "./texts.js";
  * @typedef {{ keys: number, bytes: number, largest: LargeKey[], prefixes: Part[], types: Part[], deadlines: Part[] }} Usage
  * @typedef {{ id: number, keys_read: number, keys: number, larger_dataset: ?number, is_complete: boolean, error: ?string }} MeasuredGroup
  * @typedef {{ started_ms: number, is_running: boolean, groups: MeasuredGroup[], hidden_because: ?string, usage: Usage }} Report
- * @typedef {(path: string, order?: object) => Promise<unknown>} Request
+ * @typedef {import("./product.js").Request} Request
  */
 
 /** Another operator may start a measurement. A running one is read with each update of the page. */

@@ -117,7 +117,7 @@ function viewButton(text, data) {
  */
 function incidentItem({ title, effect, advice, is_outage: isBad }, consequences) {
   const line = (/** @type {string} */ label, /** @type {string} */ text) => element("p", element("strong", label), sentence(text));
-  const item = element("li", element("strong", title), line("Clients: ", effect), line("What to do: ", advice), element("ul", ...consequences));
+  const item = element("li", element("strong", ...withCode(title)), line("Clients: ", effect), line("What to do: ", advice), element("ul", ...consequences));
   item.dataset.kind = isBad ? "bad" : "warn";
   return item;
 }
@@ -173,7 +173,7 @@ const keyOf = ({ time, group, lost_bytes: bytes }) => `${time} ${group} ${bytes}
 function failoverItem(failover) {
   const { time, group, old, new: primary } = failover;
   const title = element("strong", `Failover of group ${group}, `, moment(time), ": ");
-  const text = element("span", title, `${primary} has replaced ${old}. `, element("strong", lossOf(failover)));
+  const text = element("span", title, ...withCode(`${primary} has replaced ${old}. `), element("strong", lossOf(failover)));
   return element("li", text, viewButton("Dismiss", { dismiss: keyOf(failover) }));
 }
 

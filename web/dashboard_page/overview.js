@@ -1,21 +1,12 @@
-// The first cards of the page: how full the product is, and what runs on each machine.
+// The tiles of the overview: how full and how busy the product is.
 
 import { forecast, meter } from "./capacity.js";
-import { address, badge, cell, element, labelled, showChildren } from "./elements.js";
+import { element, showChildren } from "./elements.js";
 import * as numbers from "./numbers.js";
 import { fixed, plural } from "./texts.js";
 
 /** @typedef {import("./product.js").Product} Product */
 /** @typedef {import("./product.js").Server} Server */
-
-/**
- * The machine of an address, by the rule of `machine_of` in `core/routing`.
- * @param {string} addr
- */
-function machineOf(addr) {
-  const host = addr.replace(/^\w+:\/\//, "").replace(/:\d+$/, "").replace(/[[\]]/g, "").toLowerCase();
-  return addr.startsWith("/") || ["127.0.0.1", "::1"].includes(host) ? "localhost" : host;
-}
 
 /**
  * @template {string} F
@@ -50,23 +41,4 @@ export function showOverview({ groups, proxies }) {
 
   const online = proxies.filter(({ error }) => !error);
   showTile("requests", numbers.rate(sum(online, "ops")), `${plural(sum(online, "clients"), "client")} on ${plural(online.length, "proxy")}`);
-
-  const servers = groups.flatMap((group) => group.servers.map((server, place) => ({ ...server, role: place === 0 ? "primary" : "replica" })));
-  const all = [...servers, ...proxies.map((proxy) => ({ ...proxy, role: "proxy" }))];
-  /** @type {Map<string, typeof all>} */
-  const machines = new Map();
-  for (const one of all) machines.set(machineOf(one.addr), [...machines.get(machineOf(one.addr)) ?? [], one]);
-  showChildren(fixed("machines"), [...machines].sort(([a], [b]) => a.localeCompare(b, "en", { numeric: true })).map(([name, processes]) => machineRow(name, processes)));
-}
-
-/**
- * @param {string} name
- * @param {{ role: string, error: ?string, memory: number }[]} processes
- */
-function machineRow(name, processes) {
-  const down = processes.filter(({ error }) => error).length;
-  const state = down === 0 ? badge("up", "good") : down === processes.length ? badge("✕ down", "bad") : badge(`▲ ${down} down`, "warn");
-  const counts = ["primary", "replica", "proxy"].map((role) => /** @type {const} */ ([processes.filter((one) => one.role === role).length, role]));
-  const roles = counts.filter(([count]) => count > 0).map(([count, role]) => plural(count, role)).join(", ");
-  return element("tr", labelled("State", state), address(name), labelled("Runs", roles), cell("Memory", down > 0 ? "–" : numbers.bytes(sum(processes, "memory"))));
 }

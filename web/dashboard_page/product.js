@@ -6,6 +6,9 @@ import { slotNumbers } from "./ranges.js";
  * @typedef {{ order: string, [field: string]: unknown }} Order
  * @typedef {{ addr: string, error: ?string, keys: number, memory: number, memory_max: number, memory_growth?: ?number, serves_reads: boolean, is_in_maintenance?: boolean }} Server
  * @typedef {{ id: number, slots: string, is_draining?: boolean, servers: Server[] }} Group
+ * @typedef {{ has_tls: boolean, tls_port: ?number, needs_certificate: boolean, needs_password: boolean, user: ?string }} ClientPort
+ * @typedef {{ addr: string, admin_addr: string, client_port?: ?ClientPort, error: ?string, ops: number, clients: number, memory: number }} Proxy
+ * @typedef {(path: string, order?: object) => Promise<unknown>} Request
  * @typedef {{ label: string, order: Order }} Remedy
  * @typedef {{ kind: string, text: string, is_warning: boolean, group?: ?number, remedy?: ?Remedy, choices?: Remedy[] }} Problem
  * @typedef {{ title: string, effect: string, advice: string, is_outage: boolean, problems: number[] }} Incident
@@ -28,7 +31,10 @@ import { slotNumbers } from "./ranges.js";
  * @typedef {object} Product
  * @property {string} product_name
  * @property {Group[]} groups
- * @property {{ addr: string, error: ?string, ops: number, clients: number, memory: number }[]} proxies
+ * @property {Proxy[]} proxies
+ * @property {string} [client_addr]
+ * @property {string} leader
+ * @property {string[]} [dashboards]
  * @property {{ replica: ?string }[]} [silent_primaries]
  * @property {string} offline
  * @property {{ target: number }[]} migrations

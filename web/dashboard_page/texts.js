@@ -1,9 +1,9 @@
 // Texts of the dashboard as parts of the page. No text is ever parsed as HTML.
 
-import { element } from "./elements.js";
+import { element, unbroken } from "./elements.js";
 
 /** A host name or an IP address, and a port. */
-const HOST_AND_PORT = /^(\[[\da-f:.]+\]|[\w.-]+):\d{1,5}$/i;
+export const HOST_AND_PORT = /^(\[[\da-f:.]+\]|[\w.-]+):(\d{1,5})$/i;
 
 /**
  * An element that the page always has.
@@ -32,7 +32,25 @@ export const plural = (count, noun) => `${count} ${count === 1 ? noun : `${noun.
  * @param {string} text
  * @returns {(Node | string)[]}
  */
-export const withCode = (text) => text.split(/`([^`]*)(?:`|$)/).map((piece, place) => (place % 2 === 1 ? element("code", piece) : piece));
+export const withCode = (text) => text.split(/`([^`]*)(?:`|$)/)
+  .flatMap((piece, place) => (place % 2 === 1 ? [element("code", ...unbroken(piece))] : unbroken(piece)));
+
+/**
+ * A row of a table with facts.
+ * @param {string} label
+ * @param {...(Node | string)} content
+ * @returns {HTMLElement}
+ */
+export const factRow = (label, ...content) => element("tr", Object.assign(element("th", label), { scope: "row" }), element("td", ...content));
+
+/**
+ * The proxies that a sum does not include.
+ * @param {string[]} [missing] their admin addresses
+ */
+export function withoutProxies(missing = []) {
+  if (missing.length === 0) return "";
+  return `Incomplete: ${missing.length > 1 ? plural(missing.length, "proxy") : `the proxy ${missing[0]}`} did not answer.`;
+}
 
 /**
  * A link to the live page of a proxy, or only the text if it is no address.
@@ -42,7 +60,7 @@ export const withCode = (text) => text.split(/`([^`]*)(?:`|$)/).map((piece, plac
  */
 export function livePageLink(addr, hasTls) {
   if (!HOST_AND_PORT.test(addr)) return addr;
-  return Object.assign(element("a", addr), { href: `${hasTls ? "https" : "http"}://${addr}/`, target: "_blank", rel: "noreferrer", title: "The live page of this proxy" });
+  return Object.assign(element("a", ...unbroken(addr)), { href: `${hasTls ? "https" : "http"}://${addr}/`, target: "_blank", rel: "noreferrer", title: "The live page of this proxy" });
 }
 
 const TIME = new Intl.DateTimeFormat(undefined, { timeStyle: "medium" });

@@ -1,5 +1,7 @@
 // The views of the page. Each has its own address, such as `/#/machines`, and shows the parts with its name in `data-view`.
 
+import { fixed } from "./texts.js";
+
 const FIRST_VIEW = "overview";
 
 const links = [.../** @type {NodeListOf<HTMLAnchorElement>} */ (document.querySelectorAll("nav a"))];
@@ -23,4 +25,21 @@ export function startViews(redraw) {
     scrollTo(0, 0);
     redraw();
   });
+}
+
+/**
+ * Limits a request that makes work for the dashboard: only while one of some parts is shown, and one at a time.
+ * @template {unknown[]} A
+ * @param {string[]} ids the parts
+ * @param {number} pauseMs the time from a response to the next request
+ * @param {(...args: A) => Promise<void>} load
+ * @returns {(...args: A) => Promise<void>} to be called with each update of the page
+ */
+export function whileShown(ids, pauseMs, load) {
+  let nextAt = 0;
+  return async (...args) => {
+    if (performance.now() < nextAt || !ids.some((id) => fixed(id).checkVisibility())) return;
+    nextAt = Infinity;
+    await load(...args).finally(() => { nextAt = performance.now() + pauseMs; });
+  };
 }

@@ -41,9 +41,16 @@ export function badge(text, kind) {
   return made;
 }
 
+/** An IPv4 address with its port, another port, or a part of an IPv6 address. */
+const NUMBERS_OF_ADDRESS = /((?:\d{1,3}\.){3}\d{1,3}(?::\d{1,5})?|[:[][\da-f]{1,5}\b\]?)/;
+
+/** A text as nodes, in which no line breaks inside the numbers of an address. */
+export const unbroken = (text) => text.split(NUMBERS_OF_ADDRESS).map((piece, place) =>
+  (place % 2 === 1 ? Object.assign(element("span", piece), { className: "unbroken" }) : piece));
+
 /** An address with its last failure. */
 export function address(text, failure) {
-  const made = element("td", text);
+  const made = element("td", ...unbroken(text));
   made.className = "address";
   if (failure) {
     const reason = element("span", failure);

@@ -346,7 +346,8 @@ function showUnready(commands) {
       cell("", numbers.count(command.calls)))));
 }
 
-function showHotKeys(keys, merged) {
+function showHotKeys(counted, merged) {
+  const keys = counted.filter((hot) => hot.requests_per_second >= 1);
   byId("merged-reads").textContent = merged > 0 ? `Equal reads are sent once, which saves the servers ${numbers.count(merged)} reads per second.` : "";
   byId("hot").hidden = keys.length === 0;
   showChildren(byId("hot-keys"), keys.map((hot) =>
@@ -358,8 +359,9 @@ function showHotKeys(keys, merged) {
 async function showConfig() {
   const [config, model] = [await request("/keyway/config"), await request("/proxy/model")];
   hasConfig = true;
-  byId("product").textContent = `· ${model.product_name} · ${model.hostname}`;
-  product = ` · ${model.product_name}`;
+  // Nobody has chosen the default name. It is only stored, for the tokens of Codis.
+  product = ["codis-demo", "keyway"].includes(model.product_name) ? "" : ` · ${model.product_name}`;
+  byId("product").textContent = `${product} · ${model.hostname}`.trim();
   const rows = Object.entries(config).map(([name, value]) => {
     const row = element("tr", element("td", name), element("td", value === "" ? "–" : String(value)));
     row.dataset.text = `${name} ${value}`.toLowerCase();

@@ -1,10 +1,10 @@
 //! The page of a dashboard: the static files of `web/dashboard_page`, and common ones of `web/page`.
 
 use actix_web::web::Data;
-use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
+use actix_web::{HttpRequest, HttpResponse};
 use config::UserRole;
 
-use super::access::SignedIn;
+use super::access::role_of;
 use super::{DashboardAdmin, explanations};
 use crate::shared::page::{File, JAVASCRIPT, answer_with, own_file, wants_html};
 use crate::shared::reply;
@@ -28,7 +28,7 @@ macro_rules! script {
     };
 }
 
-const FILES: [File; 20] = [
+const FILES: [File; 25] = [
     File {
         name: "dashboard.css",
         content_type: "text/css; charset=utf-8",
@@ -37,11 +37,15 @@ const FILES: [File; 20] = [
     script!("actions.js"),
     script!("activity.js"),
     script!("capacity.js"),
+    script!("clients.js"),
+    script!("connect.js"),
     script!("dashboard.js"),
     script!("dialog.js"),
     script!("events.js"),
     script!("group_dialogs.js"),
     script!("groups.js"),
+    script!("lookup.js"),
+    script!("machines.js"),
     script!("memory.js"),
     script!("notices.js"),
     script!("import.js"),
@@ -50,6 +54,7 @@ const FILES: [File; 20] = [
     script!("placement.js"),
     script!("product.js"),
     script!("ranges.js"),
+    script!("safety.js"),
     script!("texts.js"),
     script!("trends.js"),
     script!("views.js"),
@@ -61,16 +66,10 @@ pub(super) async fn root(request: HttpRequest, admin: Data<DashboardAdmin>) -> H
         return reply::found("/topom");
     }
     let page = answer_with(&INDEX);
-    if !is_viewer(&request, &admin) {
+    if role_of(&request, &admin) != Some(UserRole::Viewer) {
         return page;
     }
     page.set_body(INDEX.content.replacen(MAY_CHANGE, "", 1)).map_into_boxed_body()
-}
-
-fn is_viewer(request: &HttpRequest, admin: &DashboardAdmin) -> bool {
-    request.extensions().get().is_some_and(|SignedIn(name)| {
-        admin.users.iter().any(|user| user.name == *name && user.role == UserRole::Viewer)
-    })
 }
 
 /// `/page/{file}`.
