@@ -430,10 +430,8 @@ fn warn_about_open_access(
     {
         warn!(
             log,
-            "{}",
-            config::with_own_names(
-                "clients that do not log in may do everything: add `user default off` to `acl_file`, or set `session_auth`"
-            )
+            "clients that do not log in may do everything: add `user default off` to `acl_file`, or set `{}`",
+            config::setting_names().client_password
         );
     }
     if !config.is_admin_open() || admin_addr.ip().is_loopback() {
@@ -442,11 +440,11 @@ fn warn_about_open_access(
     if is_managed && !config.topology.is_in_coordinator() {
         // A codis-dashboard cannot use `admin_auth`.
         warn!(log, "the admin api has no password: let a firewall allow only the dashboard and \
-            operators, or set the same `product_auth` for servers, proxies and the dashboard";
-            "admin" => %admin_addr);
+            operators, or set the same `{}` for servers, proxies and the dashboard",
+            config::setting_names().server_password; "admin" => %admin_addr);
     } else {
-        warn!(log, "{}", config::with_own_names("the admin api has no password: set `admin_auth`, or let a firewall protect the \
-            address"); "admin" => %admin_addr);
+        warn!(log, "the admin api has no password: set `{}`, or let a firewall protect the address",
+            config::setting_names().admin_password; "admin" => %admin_addr);
     }
 }
 

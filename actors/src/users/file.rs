@@ -8,8 +8,6 @@ use acl::UserFile;
 use config::Config;
 use net::watched::{Expiring, Watched};
 
-const NO_USER: &str = "it has no user, so every client could do everything: add `user default off`, or set `session_auth`";
-
 /// See the module.
 #[derive(Debug)]
 pub struct AclFile(pub(crate) UserFile);
@@ -32,16 +30,19 @@ impl AclFile {
         let own = Some(config.session_user.clone())
             .filter(|user| !user.is_empty())
             .unwrap_or_else(|| "default".to_owned());
+        let setting = config::setting_names().client_password;
         let parse = move |files: &[Vec<u8>], old: Option<&Self>| {
             let new = UserFile::parse(&files.concat())?;
             match (has_password, old.and_then(|old| old.0.get(&own)), new.get(&own)) {
-                (true, _, Some(_)) => Err(config::with_own_names(&format!(
-                    "`session_auth` is the password of the user `{own}`: remove one of them"
-                ))),
+                (true, _, Some(_)) => Err(format!(
+                    "`{setting}` is the password of the user `{own}`: remove one of them"
+                )),
                 (false, Some(_), None) => {
                     Err("without the user `default`, every client could do everything".to_owned())
                 }
-                (false, ..) if new.is_empty() => Err(config::with_own_names(NO_USER)),
+                (false, ..) if new.is_empty() => Err(format!(
+                    "it has no user, so every client could do everything: add `user default off`, or set `{setting}`"
+                )),
                 _ => Ok(Self(new)),
             }
         };

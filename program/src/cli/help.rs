@@ -57,9 +57,20 @@ pub(super) fn shortened(program: Command) -> Command {
     program
         .after_long_help(more)
         .mut_subcommand("ha", |ha| ha.hide(true))
-        .mut_subcommand("serve", |serve| serve.mut_args(short))
+        .mut_subcommand("serve", |serve| with_own_names(serve.mut_args(short)))
         .mut_subcommand("proxy", |proxy| proxy.mut_args(short).after_long_help(examples))
         .mut_subcommand("admin", by_task)
+}
+
+/// `keyway serve` still accepts the flags of Codis for passwords, but only shows its own.
+fn with_own_names(serve: Command) -> Command {
+    serve.mut_args(|arg| match arg.get_id().as_str() {
+        "product_auth" | "session_auth" => arg.hide(true),
+        "product_name" => {
+            arg.help("Name of the product. The page shows it, unless it is the default")
+        }
+        _ => arg,
+    })
 }
 
 /// Changes the help of `keyway admin`, but not what it accepts.
@@ -129,6 +140,19 @@ mod tests {
             };
             assert_eq!((has("-h"), has("--help")), (false, true), "{command}");
         }
+    }
+
+    #[test]
+    fn serve_shows_its_own_names_and_accepts_those_of_codis() {
+        let parse = |words: &[&str]| crate::cli::program().try_get_matches_from(words);
+        let help = parse(&["keyway", "serve", "--help"]).unwrap_err().to_string();
+        assert!(
+            help.contains("--server-password")
+                && !help.contains("_auth")
+                && !help.contains("codis-demo"),
+            "{help}"
+        );
+        parse(&["keyway", "serve", "--product_auth", "a", "--session-auth", "b"]).unwrap();
     }
 
     #[test]

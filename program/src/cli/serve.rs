@@ -29,6 +29,12 @@ pub(crate) struct ServeArgs {
     /// ZooKeeper that stores the product, `host:port,host:port`
     #[arg(long, value_name = "ADDRS", value_parser = NonEmptyStringValueParser::new())]
     zookeeper: Option<String>,
+    /// Password of the servers; prefer the file or KEYWAY_SERVER_PASSWORD
+    #[arg(long, value_name = "PASSWORD", value_parser = NonEmptyStringValueParser::new())]
+    server_password: Option<String>,
+    /// Password that clients must send; prefer the file or KEYWAY_CLIENT_PASSWORD
+    #[arg(long, value_name = "PASSWORD", value_parser = NonEmptyStringValueParser::new())]
+    client_password: Option<String>,
     /// Configuration file for both the proxy and the dashboard
     #[arg(short, long, value_name = "FILE", env = "KEYWAY_CONFIG")]
     pub(crate) config: Option<PathBuf>,
@@ -49,6 +55,8 @@ impl ServeArgs {
             ("--dashboard-listen", "dashboard_listen", &self.dashboard_listen),
             ("--etcd", "etcd", &self.etcd),
             ("--zookeeper", "zookeeper", &self.zookeeper),
+            ("--server-password", "server_password", &self.server_password),
+            ("--client-password", "client_password", &self.client_password),
         ]
         .into_iter()
         .filter_map(|(flag, key, value)| Some((flag, key, value.as_deref()?)))

@@ -34,6 +34,7 @@ pub(crate) fn run(file: &Path, topology: Option<&str>, is_dashboard: bool) -> Re
     } else if services::is_services_file(file) {
         (services::read(&name, &text).inspect_err(settings::report_warnings)?.1, false)
     } else if topology.is_none() && config::ServeLoader::is_for(&text) {
+        config::use_names_of_serve();
         let config::Loaded { config, warnings, .. } = settings::load_served(&name, &text)?;
         risks = risks_of_served(&config)?;
         (
@@ -64,11 +65,11 @@ pub(crate) fn run(file: &Path, topology: Option<&str>, is_dashboard: bool) -> Re
     Ok(output::print(line.as_bytes())?)
 }
 
-/// With the plain names of the settings. Fails if a file or a hash is invalid.
+/// The open ports of both parts. Fails if a file or a hash is invalid.
 pub(super) fn risks_of_served(served: &config::Served) -> anyhow::Result<Vec<String>> {
     Security::of_dashboard(&served.dashboard)?;
     let risks = risks_of_proxy(&served.proxy)?.into_iter().chain(served.dashboard.open_port());
-    Ok(risks.map(|risk| config::with_plain_names(&risk)).collect())
+    Ok(risks.collect())
 }
 
 fn risks_of_proxy(config: &Config) -> anyhow::Result<Vec<String>> {

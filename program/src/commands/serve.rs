@@ -17,7 +17,7 @@ pub(crate) fn run(args: &ServeArgs) -> Result<(), Failure> {
     if args.default_config {
         return Ok(output::print(config::default_file::<ServeConfig>().as_bytes())?);
     }
-    config::use_plain_names();
+    config::use_names_of_serve();
     let parent = Parent::of_process()?;
     let text = match &parent {
         Some(parent) => parent.brief.settings.clone(),

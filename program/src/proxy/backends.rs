@@ -82,7 +82,7 @@ fn password_setting(settings: &Settings, addr: &BackendAddr) -> String {
     if settings.backend_credentials.iter().any(|(known, _)| known == addr) {
         "the URL of this server".to_owned()
     } else {
-        config::with_own_names("`product_auth`")
+        format!("`{}`", config::setting_names().server_password)
     }
 }
 

@@ -59,8 +59,9 @@ fn checked_token(
             .matches(given.as_bytes())
     };
     if guess(request, || admin.secrets.proxy_passwords().iter().any(is_proof)) != Some(true) {
-        return Err(Refusal::new(config::with_own_names(
-            "the proof is for another `product_auth` or another dashboard",
+        return Err(Refusal::new(format!(
+            "the proof is for another `{}` or another dashboard",
+            config::setting_names().shared_password
         )));
     }
     Ok(query.proxy)

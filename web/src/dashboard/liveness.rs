@@ -24,8 +24,9 @@ pub(super) async fn page(
         fleet_proof(&questioners.product_name, password, &addrs).matches(given.as_bytes())
     };
     if guess(&request, || questioners.passwords.iter().any(is_proof)) != Some(true) {
-        return Err(Refusal::new(config::with_own_names(
-            "only processes with the same `product_auth` may ask this",
+        return Err(Refusal::new(format!(
+            "only processes with the same `{}` may ask this",
+            config::setting_names().shared_password
         )));
     }
     Ok(reply::compact_json(&query.answer(&Observer::of_process()).await))

@@ -72,12 +72,11 @@ pub(crate) fn verify_xauth(request: &HttpRequest, admin: &Admin) -> Result<(), R
             trust(request);
             Ok(())
         }
-        Some(false) if is_for_empty_password(admin, given) => {
-            Err(Refusal::new(config::with_own_names(
-                "invalid xauth, please check product name & auth: it was computed from an empty password, \
-             but this proxy has `admin_auth`",
-            )))
-        }
+        Some(false) if is_for_empty_password(admin, given) => Err(Refusal::new(format!(
+            "invalid xauth, please check product name & auth: it was computed from an empty password, \
+             but this proxy has `{}`",
+            config::setting_names().admin_password
+        ))),
         Some(false) => Err(Refusal::new("invalid xauth, please check product name & auth")),
         None => Err(Refusal::new(
             "too many wrong passwords from this address: try again in some seconds",

@@ -179,9 +179,9 @@ impl Proxies {
         }
         self.client(&proxy).get("xping/{xauth}").await.map_err(|error| {
             format!(
-                "the proxy at {}: {error}; {}",
+                "the proxy at {}: {error}; do both have the same `{}`?",
                 proxy.admin_addr,
-                config::with_own_names("do both have the same `product_auth`?")
+                config::setting_names().shared_password
             )
         })?;
         Ok(proxy)

@@ -487,8 +487,8 @@ fn unanswered(addr: &str, error: &Unanswered) -> String {
         Unanswered::Late => format!("{addr} does not answer"),
         Unanswered::Error(error) if error.contains("NOAUTH") || error.contains("WRONGPASS") => {
             format!(
-                "{addr}: {error}; {}",
-                config::with_own_names("its password must be `product_auth`")
+                "{addr}: {error}; its password must be `{}`",
+                config::setting_names().server_password
             )
         }
         Unanswered::Error(error) => format!("{addr}: {error}"),

@@ -25,6 +25,7 @@ use std::rc::Rc;
 use admin_api::problems::ProblemKind;
 use admin_api::readiness::connection_name;
 use admin_api::stats::Stats;
+use config::SettingNames;
 use coordinator::CoordinatorError;
 use coordinator::codis3::Proxy;
 use futures_util::future::join_all;
@@ -151,11 +152,12 @@ pub(crate) fn problems(members: &Members, last: &Observations) -> Vec<Problem> {
         let addr = &proxy.admin_addr;
         if let Some(Err(error)) = last.proxies.get(&proxy.token).map(|one| &one.answer) {
             if error.cause().contains("xauth") {
+                let SettingNames { server_password, admin_password, proxy_password, .. } =
+                    config::setting_names();
                 let text = format!(
-                    "the proxy {addr} refuses the password, so slots cannot change: {}. If another proxy has taken its address, remove it with force",
-                    config::with_own_names(
-                        "the dashboards need its `product_auth`, or its `admin_auth` as their `proxy_auth`"
-                    )
+                    "the proxy {addr} refuses the password, so slots cannot change: the dashboards need its \
+                     `{server_password}`, or its `{admin_password}` as their `{proxy_password}`. If another proxy has \
+                     taken its address, remove it with force"
                 );
                 return Some(Problem::new(ProblemKind::SilentProxy, text));
             }

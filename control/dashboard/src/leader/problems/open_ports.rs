@@ -13,27 +13,20 @@ pub(crate) fn warnings(
     dashboards: &[Dashboard],
     last: &Observations,
 ) -> Vec<Problem> {
-    let warning = |text: String, is_served: bool| {
-        Problem::new(
-            ProblemKind::OpenPort,
-            if is_served { config::with_plain_names(&text) } else { text },
-        )
-        .warning()
-    };
+    let warning = |text: String| Problem::new(ProblemKind::OpenPort, text).warning();
     let mut all = Vec::new();
     for proxy in product.proxies() {
-        let is_served = dashboards.iter().any(|one| one.own_proxy == proxy.admin_addr);
         let report = last
             .proxies
             .get(&proxy.token)
             .and_then(|one| one.answer.as_ref().ok()?.registration.as_ref());
         for port in report.into_iter().flat_map(|report| &report.open_ports) {
-            all.push(warning(format!("the proxy {}: {port}", proxy.admin_addr), is_served));
+            all.push(warning(format!("the proxy {}: {port}", proxy.admin_addr)));
         }
     }
     for one in dashboards.iter().filter(|one| !one.open_port.is_empty()) {
         let text = format!("the dashboard {}: {}", one.admin_addr, one.open_port);
-        all.push(warning(text, !one.own_proxy.is_empty()));
+        all.push(warning(text));
     }
     all
 }

@@ -5,8 +5,6 @@ use crate::clients::servers::{WriteRefusal, high_memory_use};
 use admin_api::problems::ProblemKind;
 use net::migrate::ServerMemory;
 
-const PASSWORD_ADVICE: &str = "Its password must be `product_auth`";
-
 /// A primary that is full within this time has a warning.
 const FILLING_MINUTES: u64 = 6 * 60;
 
@@ -50,24 +48,22 @@ impl GroupFacts<'_> {
     /// It answers INFO with an error. No promotion ends that, because it is alive.
     pub(super) fn blocked_primary(&self) -> Option<Problem> {
         let cause = self.cause(self.addr());
+        let password_advice =
+            format!("Its password must be `{}`", config::setting_names().server_password);
         let advice = [
             (
                 "BUSY",
                 "Send SCRIPT KILL or FUNCTION KILL to it. If the script has written, only SHUTDOWN NOSAVE ends it",
             ),
             ("max number of clients", "Close some of its clients, or raise its maxclients"),
-            ("WRONGPASS", PASSWORD_ADVICE),
-            ("NOAUTH", PASSWORD_ADVICE),
+            ("WRONGPASS", &password_advice),
+            ("NOAUTH", &password_advice),
             ("DENIED", "Give it a password, or turn its protected-mode off"),
         ];
         let (_, advice) = advice.iter().find(|(error, _)| cause.contains(error))?;
         Some(Problem::new(
             ProblemKind::RefusingPrimary,
-            format!(
-                "the primary {} refuses requests ({cause:.200}). {}",
-                self.addr(),
-                config::with_own_names(advice)
-            ),
+            format!("the primary {} refuses requests ({cause:.200}). {advice}", self.addr()),
         ))
     }
 
