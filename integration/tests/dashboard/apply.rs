@@ -29,7 +29,9 @@ fn the_product_follows_the_file_and_keeps_its_keys() {
     assert_eq!([1, 2].map(keys), [0, 0]);
 
     servers[1].client().command(&["SET", "foreign", "1"]);
-    assert!(apply(&[&[0, 1], &[2]], "--yes").unwrap_err().contains("1 key"));
+    let refusal = apply(&[&[0, 1], &[2]], "--yes").unwrap_err();
+    let way_on = format!("`keyway admin group add-replica 1 {} --yes`", servers[1].addr());
+    assert!(refusal.contains("1 key") && refusal.contains(&way_on), "{refusal}");
     assert_eq!(servers[1].client().text(&["DEL", "foreign"]).trim(), ":1");
     apply(&[&[0, 1], &[2]], "--yes").unwrap();
     assert!((30..70).contains(&keys(2)));

@@ -1,16 +1,18 @@
 //! `keyway admin group ensure`: adds the servers of a list that the product does not have yet.
 
 use admin_api::product::ProductReport;
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Error, Result, bail};
 use dashboard::Order;
 use routing::BackendAddr;
 
 use super::Client;
+use crate::admin::error::RequestError;
 
-/// Returns the orders that were executed.
+/// Returns the orders that were executed. A server whose keys would be lost is refused, with the command that accepts that.
 pub(super) async fn run(dashboard: &Client<'_>, groups: &[Vec<BackendAddr>]) -> Result<Vec<Order>> {
-    let (mut report, mut executed, mut addrs) =
-        (dashboard.product().await?, Vec::new(), Vec::new());
+    let mut report = dashboard.product().await?;
+    let mut executed = Vec::new();
+    let mut addrs = Vec::new();
     for servers in groups {
         if group_of(&report, servers)?.is_none() {
             addrs.extend(servers.first().map(ToString::to_string));
@@ -18,29 +20,27 @@ pub(super) async fn run(dashboard: &Client<'_>, groups: &[Vec<BackendAddr>]) -> 
     }
     // In one order, so that the first groups share the slots.
     if !addrs.is_empty() {
+        let way_on = format!("group add {} --yes", addrs.join(" "));
         let order = Order::AddServers { addrs };
-        dashboard.order(&order).await?;
+        if let Err(error) = dashboard.order(&order).await {
+            return Err(refusal(&[risk_of(error)?], &[way_on]));
+        }
         executed.push(order);
         report = dashboard.product().await?;
     }
+    // A machine returns with several servers, so one refusal names them all.
+    let mut risks = Vec::new();
+    let mut ways_on = Vec::new();
     for servers in groups {
         let group = group_of(&report, servers)?.context("a new group has just been removed")?;
         for server in servers.iter().filter(|server| report.group_of(server.as_str()).is_none()) {
             let order =
                 Order::AddReplica { group, addr: server.to_string(), datacenter: String::new() };
             if let Err(error) = dashboard.order(&order).await {
-                // A replica that already follows is found by its IP address. Its name replaces that.
-                let is_alias = |addr: &&String| {
-                    format!("{error:#}").ends_with(&format!("is the same server as {addr}"))
-                        && servers.iter().all(|one| one.as_str() != *addr)
-                };
-                let replicas = report
-                    .groups
-                    .iter()
-                    .filter(|one| one.id == group)
-                    .flat_map(|one| one.servers.iter().skip(1));
-                let Some(addr) = replicas.map(|one| &one.addr).find(is_alias).cloned() else {
-                    return Err(error);
+                let Some(addr) = alias_in(&error, &report, group, servers) else {
+                    risks.push(risk_of(error)?);
+                    ways_on.push(format!("group add-replica {group} {server} --yes"));
+                    continue;
                 };
                 dashboard.order(&Order::RemoveServer { group, addr }).await?;
                 dashboard.order(&order).await?;
@@ -48,7 +48,39 @@ pub(super) async fn run(dashboard: &Client<'_>, groups: &[Vec<BackendAddr>]) -> 
             executed.push(order);
         }
     }
-    Ok(executed)
+    if risks.is_empty() { Ok(executed) } else { Err(refusal(&risks, &ways_on)) }
+}
+
+/// A replica that already follows is found by its IP address. Returns that address, which its listed name replaces.
+fn alias_in(
+    error: &Error,
+    report: &ProductReport,
+    group: u16,
+    listed: &[BackendAddr],
+) -> Option<String> {
+    let group = report.groups.iter().find(|known| known.id == group)?;
+    let is_alias = |addr: &&String| {
+        format!("{error:#}").ends_with(&format!("is the same server as {addr}"))
+            && listed.iter().all(|server| server.as_str() != *addr)
+    };
+    group.servers.iter().skip(1).map(|replica| &replica.addr).find(is_alias).cloned()
+}
+
+/// The risk of an order that only lacks a confirmation. Any other error is returned.
+fn risk_of(error: Error) -> Result<String> {
+    match error.downcast_ref() {
+        Some(RequestError::Unconfirmed(risk)) => Ok(risk.clone()),
+        _ => Err(error),
+    }
+}
+
+fn refusal(risks: &[String], ways_on: &[String]) -> Error {
+    let risks = risks.join("; ");
+    let commands = ways_on.join("` and `keyway admin ");
+    RequestError::Refused(format!(
+        "{risks}. To accept this, run `keyway admin {commands}`, and then repeat this command"
+    ))
+    .into()
 }
 
 /// The group that has some of these servers.

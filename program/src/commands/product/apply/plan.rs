@@ -247,6 +247,7 @@ impl<'w> Plan<'w> {
     /// The commands that make a change with a confirmation.
     pub(super) fn confirmations(&self, report: &ProductReport, change: &Change) -> Vec<String> {
         let command = match change {
+            // The refusal of a new server already has its command.
             Change::KeepGroup(_)
             | Change::AddGroup(_)
             | Change::AddReplica(..)
