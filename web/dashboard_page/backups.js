@@ -18,9 +18,9 @@ function factsOf({ last_backup: saved, backups }) {
   const { last, failure, proven_restore: proven, restore_failure: restoreFailure } = backups ?? {};
   const size = last ? `, ${numbers.count(last.keys)} keys in ${numbers.bytes(last.bytes)}` : "";
   const facts = [
-    ["Last backup", saved ? ago(saved) + size : "none: `keyway admin keys save` takes one"],
+    ["Last backup", saved ? ago(saved) + size : "none: `keys save` takes one"],
     ["Copy elsewhere", last?.is_copied ? "the command of `--then` has taken it" : "none is known"],
-    ["Proven restore", proven ? ago(proven) : "none: `keyway admin keys check --load-into` proves one"],
+    ["Proven restore", proven ? ago(proven) : "none: `keys check --load-into` proves one"],
   ];
   if (failure) facts.push(["Failed backup", `${ago(failure.time)}: ${failure.reason}`]);
   if (restoreFailure) facts.push(["Failed restore", `${ago(restoreFailure.time)}: ${restoreFailure.reason}`]);
@@ -35,7 +35,7 @@ function factsOf({ last_backup: saved, backups }) {
 export function backupSummary({ last_backup: saved, backups }) {
   const { last, failure, proven_restore: proven, restore_failure: restoreFailure } = backups ?? {};
   if (failure) return ["bad", `Failed ${ago(failure.time)}. ${saved ? `The last complete one is from ${ago(saved)}` : "There is no other one"}.`];
-  if (!saved) return ["warn", "None: `keyway admin keys save` takes one."];
+  if (!saved) return ["warn", "None: `keys save` takes one."];
   const begin = `${ago(saved)}, ${last?.is_copied ? "copied elsewhere" : "no copy is known"}`;
   if (restoreFailure) return ["bad", `${begin}. A restore failed ${ago(restoreFailure.time)}.`];
   const isRecent = Date.now() / 1000 - saved < RECENT_SECONDS;

@@ -25,7 +25,7 @@ export const part = (name, className, ...children) => Object.assign(element(name
  * @param {number} count
  * @param {string} noun
  */
-export const plural = (count, noun) => `${count} ${count === 1 ? noun : `${noun.replace(/y$/, "ie")}s`}`;
+export const plural = (count, noun) => `${count} ${count === 1 ? noun : `${noun.replace(/(?<![aeiou])y$/, "ie")}s`}`;
 
 /**
  * A message whose names and values in backticks are shown as code.

@@ -102,7 +102,7 @@ fn of_machine(report: &ProductReport, machine: String) -> IncidentReport {
     } else if refuses_writes {
         "groups without another replica refuse writes".to_owned()
     } else {
-        "its groups have their primaries on other machines".to_owned()
+        "all its keys are served, by primaries on other machines".to_owned()
     };
     if report.proxies.iter().any(|proxy| is_on(&proxy.admin_addr)) {
         effect += "; the clients of its proxy have to connect to another one";

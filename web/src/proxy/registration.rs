@@ -19,7 +19,7 @@ use admin_api::generation::{
     RegistrationStats,
 };
 use admin_api::product::ClientPort;
-use config::{ClientCertificates, Config};
+use config::ClientCertificates;
 use slog::warn;
 use tokio::time::Instant;
 
@@ -201,7 +201,7 @@ impl Registration {
             expands_values: Some(shared.settings.config.compression != config::Compression::Off),
             databases: u32::try_from(shared.settings.databases()).ok(),
             key_names: Some(shared.settings.config.key_names.to_string()),
-            client_port: Some(client_port(&shared.settings.config, has_login)),
+            client_port: Some(client_port(shared)),
             certificates: shared
                 .settings
                 .files
@@ -239,15 +239,19 @@ impl Registration {
     }
 }
 
-/// What clients need to connect to a proxy with these settings.
-fn client_port(config: &Config, has_login: bool) -> ClientPort {
+/// What clients need to connect to this proxy.
+fn client_port(shared: &Shared) -> ClientPort {
+    let config = &shared.settings.config;
+    let default_user = shared.settings.default_user();
     let has_tls = config.proxy_addr.is_empty() && !config.tls_listen.is_empty();
     let tls_port = config.tls_listen.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     ClientPort {
         has_tls,
         tls_port: if has_tls { None } else { tls_port },
         needs_certificate: config.tls_auth_clients == ClientCertificates::Required,
-        needs_password: has_login,
+        needs_password: !shared.users.password().is_empty()
+            || default_user
+                .is_some_and(|user| !user.passwords.accepts_any || !user.passwords.is_enabled),
         user: Some(config.session_user.clone()).filter(|user| !matches!(&**user, "" | "default")),
     }
 }
