@@ -32,6 +32,7 @@ mod page;
 mod page_states;
 mod placement;
 mod promotions;
+mod questions;
 mod real_servers;
 mod refusals;
 mod remedies;

@@ -4,6 +4,7 @@
 
 mod activity;
 mod notices;
+mod site;
 mod upkeep;
 mod views;
 

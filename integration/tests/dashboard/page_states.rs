@@ -177,7 +177,8 @@ mod slow {
         let mut browser = Browser::start();
         browser.open(&format!("http://{}/#/machines", scene.dashboard.addr()));
         browser.run(&format!(
-            "window.fetch = async () => new Response(JSON.stringify({}))",
+            "window.fetch = async (url) => new Response(JSON.stringify({}), \
+             {{ status: url.endsWith('/product') ? 200 : 404 }})",
             large_product()
         ));
         browser.wait_for("all groups", "return document.querySelectorAll('.group').length === 20");

@@ -16,6 +16,7 @@ mod slow {
         let mut scene = Scene::start(2, 2, 2);
         scene.servers[0].configure("maxmemory", "4mb");
         let mut browser = open(&scene.dashboard);
+        browser.click("nav a[href$=requests]");
         scene
             .servers
             .iter()

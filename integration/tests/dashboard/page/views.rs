@@ -19,7 +19,24 @@ const VIEWS: [(&str, &str); 6] = [
     ("events", "#events"),
 ];
 
-fn check_views(browser: &mut Browser, state: &str) {
+/// A script that checks that the numbers of each visible address are on one line.
+const HAS_WHOLE_ADDRESSES: &str = r"
+    const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
+    while (texts.nextNode()) {
+        for (const found of texts.currentNode.data.matchAll(/\d+(\.\d+){3}(:\d+)?/g)) {
+            const range = new Range();
+            range.setStart(texts.currentNode, found.index);
+            range.setEnd(texts.currentNode, found.index + found[0].length);
+            if (range.getClientRects().length > 1) return texts.currentNode.data;
+        }
+    }
+    return true";
+
+/// A script that checks that no name has become an element. The names of the tests have these tags.
+const HAS_ONLY_TEXT: &str = "return document.querySelector('main :is(b, i, img, script)') === null";
+
+/// Visits each view on a laptop and on a phone, and saves its picture.
+pub(super) fn check_views(browser: &mut Browser, state: &str) {
     for width in [1280, 390] {
         browser.set_width(width);
         for (view, own) in VIEWS {
@@ -30,9 +47,12 @@ fn check_views(browser: &mut Browser, state: &str) {
             }
             browser
                 .wait_for("it fits", "return document.documentElement.scrollWidth <= innerWidth");
+            browser.wait_for("no address is broken", HAS_WHOLE_ADDRESSES);
+            assert_eq!(browser.run(HAS_ONLY_TEXT), true, "{view}");
             browser.screenshot(&pictures(), &format!("view-{view}-{state}-{width}.png"));
         }
     }
+    browser.set_width(1280);
 }
 
 mod slow {
@@ -64,6 +84,15 @@ mod slow {
         let status = printed(&scene, &format!("--dashboard {} status", scene.dashboard.addr()));
         assert!(status.starts_with("problem: 127.0.0.2 is down\n  clients: "), "{status}");
         check_views(&mut browser, "lost");
+        expect_no_errors(&mut browser);
+    }
+
+    #[test]
+    fn each_view_of_the_page_fits_with_a_hundred_groups() {
+        let scene = Scene::start(100, 100, 1);
+        let mut browser = open(&scene.dashboard);
+        browser.wait_for("the cost", &has_text("#machines", "the keys of 100 groups"));
+        check_views(&mut browser, "100-groups");
         expect_no_errors(&mut browser);
     }
 }

@@ -323,8 +323,14 @@ impl Scene<'_> {
         }
     }
 
-    /// Slowly, so that it meets the next event.
+    /// Looks at keys as an operator does, and measures them slowly, so that this meets the next event.
     pub(super) fn measure_keys(&mut self) {
+        for (line, expected) in [("find no-such-key", r#""primary""#), ("hotkeys", r#""keys""#)] {
+            let child = self.site.start_admin(&format!("--json {line}"));
+            let result = child.and_then(|child| self.site.finish_admin(line, child));
+            let is_answered = result.as_ref().is_ok_and(|text| text.contains(expected));
+            assert!(is_answered || self.round.has_fault(), "Y-3: {line}: {result:?}");
+        }
         self.measuring = self.site.start_admin("keys usage --keys-per-second 2000").ok();
     }
 
