@@ -49,7 +49,6 @@ impl Events {
             done: done + u64::from(error.is_none()),
             failed: failed + u64::from(error.is_some()),
         });
-        let cut = |text: String| text.chars().take(TEXT_CHARS_MAX).collect::<String>();
         let event = EventReport {
             time: now(),
             user: cut(user),
@@ -92,6 +91,16 @@ pub(crate) fn now_ms() -> u64 {
     }
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     since.as_millis().try_into().unwrap_or(u64::MAX)
+}
+
+/// A text within the limit. It ends after a word, because a part of an address would look like another one.
+fn cut(text: String) -> String {
+    if text.chars().count() <= TEXT_CHARS_MAX {
+        return text;
+    }
+    let kept: String = text.chars().take(TEXT_CHARS_MAX - 1).collect();
+    let words = kept.rsplit_once(' ').map_or(kept.as_str(), |(words, _)| words);
+    format!("{words}…")
 }
 
 #[cfg(test)]
