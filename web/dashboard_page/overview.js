@@ -32,7 +32,7 @@ export function showOverview({ groups, proxies }) {
   const missing = up.length < primaries.length ? `; unknown for ${plural(primaries.length - up.length, "group")}` : "";
   const limited = up.filter(({ memory_max: limit }) => limit > 0);
   const limit = limited.length > 0 && limited.length === up.length ? `of ${numbers.bytes(sum(up, "memory_max"))}` : "used";
-  showTile("capacity", up.length > 0 ? numbers.bytes(sum(up, "memory")) : "–", `${limit}, ${numbers.count(sum(up, "keys"))} keys${missing}`);
+  showTile("capacity", up.length > 0 ? numbers.bytes(sum(up, "memory")) : "–", `${limit}, ${numbers.count(sum(up, "keys"))} ${sum(up, "keys") === 1 ? "key" : "keys"}${missing}`);
 
   const share = (/** @type {Server} */ { memory, memory_max: max }) => memory / max;
   const [fullest] = limited.sort((a, b) => share(b) - share(a));

@@ -8,6 +8,7 @@ const links = [.../** @type {NodeListOf<HTMLAnchorElement>} */ (document.querySe
 
 function showView() {
   const current = links.find((link) => link.hash === location.hash)?.hash.slice(2) ?? FIRST_VIEW;
+  document.body.dataset.shownView = current;
   for (const link of links) link.ariaCurrent = link.hash === `#/${current}` ? "page" : null;
   for (const part of /** @type {NodeListOf<HTMLElement>} */ (document.querySelectorAll("[data-view]"))) {
     part.classList.toggle("elsewhere", !part.dataset.view?.split(" ").includes(current));
