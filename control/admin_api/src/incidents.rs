@@ -8,6 +8,7 @@ use routing::durability::DurabilityMode;
 use routing::machine_of;
 use serde::{Deserialize, Serialize};
 
+use crate::machines::Machine;
 use crate::problems::ProblemKind;
 use crate::product::{GroupReport, ProblemReport, ProductReport};
 
@@ -110,19 +111,15 @@ fn of_machine(report: &ProductReport, machine: String) -> IncidentReport {
     IncidentReport {
         title: format!("{machine} is down"),
         effect,
-        advice: advice(report, lost_slots > 0, is_on).to_owned(),
+        advice: advice(report, lost_slots > 0, &Machine::new(report, &machine)).to_owned(),
         is_outage: lost_slots > 0 || refuses_writes,
         problems: places.map(|(place, _)| place).collect(),
         machine,
     }
 }
 
-fn advice(
-    report: &ProductReport,
-    has_primaries: bool,
-    is_on: impl Fn(&str) -> bool,
-) -> &'static str {
-    let mut silent = report.silent_primaries.iter().filter(|primary| is_on(&primary.addr));
+fn advice(report: &ProductReport, has_primaries: bool, machine: &Machine<'_>) -> &'static str {
+    let mut silent = report.silent_primaries.iter().filter(|primary| machine.has(&primary.addr));
     let is_hindered = silent.any(|primary| primary.obstacle.is_some());
     let has_failover = report.failover == "on" || !report.sentinels.is_empty();
     if !has_primaries && report.failover == "on" {
@@ -130,6 +127,12 @@ fn advice(
          good"
     } else if !has_primaries {
         "start it, and check that its servers follow their primaries again"
+    } else if report.failover == "on"
+        && report.sentinels.is_empty()
+        && !machine.other_observers().can_fail_over()
+    {
+        "this does not heal by itself, because too few dashboards and proxies run to confirm a \
+         failover: start the missing ones, or this machine"
     } else if has_failover && !is_hindered {
         "wait: replicas take over as soon as enough observers miss its primaries"
     } else {
@@ -141,7 +144,7 @@ fn advice(
 mod tests {
     use super::*;
     use crate::SlotSet;
-    use crate::product::ServerReport;
+    use crate::product::{ProxyReport, ServerReport};
 
     /// Two groups with a server each on `a` and `b`, of which the latter do not answer.
     fn report() -> ProductReport {
@@ -182,6 +185,13 @@ mod tests {
 
         report.groups[1].servers.reverse();
         assert!(find(&report)[0].advice.starts_with("wait"));
+        let error = Some("refused".to_owned());
+        report.proxies.push(ProxyReport {
+            admin_addr: "c:1".to_owned(),
+            error,
+            ..ProxyReport::default()
+        });
+        assert!(find(&report)[0].advice.contains("too few dashboards and proxies"));
         report.failover = "off".to_owned();
         let incident = find(&report).remove(0);
         assert!(incident.is_outage && incident.effect.contains("512 slots"));

@@ -54,7 +54,7 @@ pub fn reports(report: &ProductReport, facts: &SafetyFacts) -> Vec<MachineReport
         MachineReport {
             loss: machine.loss(facts),
             servers: machine.servers().into_iter().map(str::to_owned).collect(),
-            maintenance_obstacle: machine.maintenance_obstacle().map(str::to_owned),
+            maintenance_obstacle: machine.maintenance_obstacle(),
             name: machine.name,
         }
     };
@@ -101,7 +101,7 @@ impl<'r> Machine<'r> {
 
     /// The problem of a silent member of the coordinator on another machine. This machine may have a second one.
     #[must_use]
-    pub fn maintenance_obstacle(&self) -> Option<&'r str> {
+    pub fn silent_member_elsewhere(&self) -> Option<&'r str> {
         let problems = self.report.details.iter();
         let silent = problems.filter(|problem| problem.kind == ProblemKind::SilentMember);
         let mut texts = silent.map(|problem| problem.text.as_str());
@@ -139,6 +139,12 @@ impl<'r> Machine<'r> {
         }
     }
 
+    /// Whether it has the last proxy that answers.
+    #[must_use]
+    pub fn has_last_proxy(&self) -> bool {
+        self.has_proxy() && self.other_observers().proxies == 0
+    }
+
     fn has_proxy(&self) -> bool {
         self.report.proxies.iter().any(|proxy| self.has(&proxy.admin_addr))
     }
@@ -149,23 +155,48 @@ impl<'r> Machine<'r> {
         serving.filter(|group| self.has_server_of(group) && is_wanted(group)).collect()
     }
 
-    /// The worst consequence of its loss.
-    fn loss(&self, facts: &SafetyFacts) -> Cost {
+    /// Why it must not be stopped now. This is known before any of its servers is taken out of use.
+    fn maintenance_obstacle(&self) -> Option<String> {
+        let groups = self.report.groups.iter().filter(|group| self.has_server_of(group));
+        let mut servers = groups.flat_map(|group| &group.servers);
+        if let Some(other) =
+            servers.find(|server| server.is_in_maintenance && !self.has(&server.addr))
+        {
+            return Some(format!("{} is in maintenance: restart it first", other.addr));
+        }
+        let silent_member = self.silent_member_elsewhere().map(str::to_owned);
+        silent_member.or_else(|| self.cost_of_absence().map(|cost| cost.text))
+    }
+
+    /// What its absence would cost even if its primaries were replaced before.
+    fn cost_of_absence(&self) -> Option<Cost> {
         let without_copy = self.groups(|group| self.other_copies(group).is_empty());
         if !without_copy.is_empty() {
             let groups = named(&without_copy);
-            return Severity::Keys.because(format!("no other machine has the keys of {groups}"));
+            return Some(
+                Severity::Keys.because(format!("no other machine has the keys of {groups}")),
+            );
         }
-        let observers = self.other_observers();
-        if self.has_proxy() && observers.proxies == 0 {
-            return Severity::Outage.because("no proxy would remain for the clients");
+        if self.has_last_proxy() {
+            return Some(Severity::Outage.because("no proxy would remain for the clients"));
         }
         let with_one_copy = self.groups(|group| self.other_copies(group).len() == 1);
         if self.report.durability == DurabilityMode::Strict && !with_one_copy.is_empty() {
             let groups = named(&with_one_copy);
-            return Severity::Outage
-                .because(format!("{groups} would refuse writes, for lack of a replica"));
+            return Some(
+                Severity::Outage
+                    .because(format!("{groups} would refuse writes, for lack of a replica")),
+            );
         }
+        None
+    }
+
+    /// The worst consequence of its loss.
+    fn loss(&self, facts: &SafetyFacts) -> Cost {
+        if let Some(cost) = self.cost_of_absence() {
+            return cost;
+        }
+        let observers = self.other_observers();
         let without_primary = self.groups(|group| self.has_primary_of(group));
         if !without_primary.is_empty() {
             return self.loss_of_primaries(&without_primary, facts);

@@ -63,7 +63,7 @@ pub struct MachineReport {
     pub loss: Cost,
     /// Its servers in the order in which to take them out of use.
     pub servers: Vec<String>,
-    /// Why it must not be stopped now, apart from the checks of each server.
+    /// Why it must not be stopped now. The maintenance of each server has further checks.
     pub maintenance_obstacle: Option<String>,
 }
 
@@ -72,7 +72,7 @@ pub struct MachineReport {
 pub struct Cost {
     /// How bad that is.
     pub severity: Severity,
-    /// The same in words.
+    /// What would happen.
     pub text: String,
 }
 

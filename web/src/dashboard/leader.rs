@@ -38,15 +38,16 @@ pub(super) async fn pass_on(
     admin: &DashboardAdmin,
     body: Vec<u8>,
 ) -> Result<Option<HttpResponse>, Refusal> {
-    let leader = match admin.dashboard.send(QueryOverview).timeout(ACTOR_TIMEOUT).await {
-        Ok(DashboardRole::Following(leader)) => leader,
-        Ok(DashboardRole::Searching(Some(_), Some(LastTerm::Other(leader))))
-            if request.method() == Method::GET && !is_passed_on(request) =>
-        {
-            leader
-        }
-        _ => return Ok(None),
-    };
+    let (leader, coordinator_error) =
+        match admin.dashboard.send(QueryOverview).timeout(ACTOR_TIMEOUT).await {
+            Ok(DashboardRole::Following(leader)) => (leader, None),
+            Ok(DashboardRole::Searching(Some(error), Some(LastTerm::Other(leader))))
+                if request.method() == Method::GET && !is_passed_on(request) =>
+            {
+                (leader, Some(error))
+            }
+            _ => return Ok(None),
+        };
     if is_passed_on(request) {
         return Err(Refusal::new("the leader is changing: try again in some seconds"));
     }
@@ -65,9 +66,16 @@ pub(super) async fn pass_on(
     let response = send(passed, body, limit).await;
     let response = response.map_err(|error| {
         let cause = format!("the leading dashboard at {}: {error}", leader.admin_addr);
-        match is_change && error.may_have_arrived() {
-            true => unanswered(&cause),
-            false => Refusal::new(cause),
+        if let Some(coordinator_error) = coordinator_error {
+            Refusal::new(format!(
+                "no contact with the coordinator ({coordinator_error}), nor with {cause}. Start \
+                 most members of the coordinator: until then, no dead primary is replaced. With \
+                 `failover = \"on\"`, proxies that do not reach most dashboards stop serving"
+            ))
+        } else if is_change && error.may_have_arrived() {
+            unanswered(&cause)
+        } else {
+            Refusal::new(cause)
         }
     })?;
     let status = StatusCode::from_u16(response.status).unwrap_or(StatusCode::BAD_GATEWAY);

@@ -76,3 +76,17 @@ fn a_machine_without_a_primary_can_still_take_the_majorities() {
     };
     check(without_majorities, Severity::Outage, "without the coordinator");
 }
+
+#[test]
+fn maintenance_is_refused_before_it_takes_a_server_out_of_use() {
+    let obstacle = |change: fn(&mut ProductReport)| {
+        let (mut report, facts) = site();
+        change(&mut report);
+        reports(&report, &facts).remove(0).maintenance_obstacle
+    };
+    assert_eq!(obstacle(|_| {}), None);
+    assert!(obstacle(|report| report.proxies.truncate(1)).unwrap().contains("no proxy"));
+    assert!(obstacle(|report| report.in_sync.truncate(1)).unwrap().contains("no other machine"));
+    let of_other = obstacle(|report| report.groups[0].servers[1].is_in_maintenance = true);
+    assert!(of_other.unwrap().starts_with("b:6379 is in maintenance"));
+}

@@ -233,6 +233,10 @@ mod slow {
             browser.set_theme("dark");
             check_views(&mut browser, "site-lost");
             expect_no_errors(&mut browser);
+
+            // Whether or not the last dashboard was the leader, it names the cause.
+            site.lose(1);
+            browser.wait_for("the cause", &has_text("body", "no contact with the coordinator"));
         });
     }
 }

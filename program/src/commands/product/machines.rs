@@ -42,8 +42,13 @@ pub(super) async fn maintain(dashboard: &Client<'_>, place: &Place) -> Result<St
         }
         return one(addr.as_str()).await;
     }
-    if let Some(obstacle) = machine.maintenance_obstacle() {
+    if let Some(obstacle) = machine.silent_member_elsewhere() {
         bail!("do not stop {host}: {obstacle}. To go on anyway, name its servers one by one");
+    }
+    if machine.has_last_proxy() {
+        warn(&format!(
+            "{host} has the last proxy that answers: while it is stopped, no client is served"
+        ));
     }
     // A machine that shuts down stops all servers, so one refusal must not keep the other primaries there.
     let (mut lines, mut refusals) = (Vec::new(), Vec::new());
