@@ -73,8 +73,8 @@ pub(crate) fn verify_xauth(request: &HttpRequest, admin: &Admin) -> Result<(), R
             Ok(())
         }
         Some(false) if is_for_empty_password(admin, given) => Err(Refusal::new(format!(
-            "invalid xauth, please check product name & auth: it was computed from an empty password, \
-             but this proxy has `{}`",
+            "invalid xauth, please check product name & auth: it was computed from an empty \
+             password, but this proxy has `{}`",
             config::setting_names().admin_password
         ))),
         Some(false) => Err(Refusal::new("invalid xauth, please check product name & auth")),

@@ -36,8 +36,8 @@ pub(crate) struct Health {
     running: RefCell<BTreeMap<String, Dashboard>>,
     /// The dashboards that have stopped and were not replaced, the last one first.
     missing: RefCell<Vec<String>>,
-    /// The last result for each member that was asked in this term. An error has the cause.
-    members: RefCell<BTreeMap<String, Result<(), String>>>,
+    /// For each member that was asked in this term: why it does not answer, or `None` if it does.
+    members: RefCell<BTreeMap<String, Option<String>>>,
     store_fault: RefCell<Option<String>>,
     /// Of the members of the coordinator.
     certificates: RefCell<BTreeMap<BackendAddr, Presented>>,
@@ -73,10 +73,10 @@ impl Health {
                 self.place.member_addr().map(|addr| MemberReport { addr, answers: Some(true) }),
             );
         }
-        let results = self.members.borrow();
+        let failures = self.members.borrow();
         let report = |member: &Place| MemberReport {
             addr: member.member_addr().unwrap_or_default(),
-            answers: results.get(&member.to_string()).map(Result::is_ok),
+            answers: failures.get(&member.to_string()).map(Option::is_none),
         };
         members.iter().map(report).collect()
     }
@@ -123,7 +123,7 @@ impl Health {
             control.spawn(async move {
                 loop {
                     let Err(error) = health.watch_member(&term, &member).await;
-                    health.members.borrow_mut().insert(member.to_string(), Err(error.to_string()));
+                    health.members.borrow_mut().insert(member.to_string(), Some(error.to_string()));
                     sleep(PERIOD).await;
                 }
             });
@@ -176,7 +176,7 @@ impl Health {
         let session = member.connect(control.settings.timeouts).await?;
         loop {
             session.read(&node).await?;
-            self.members.borrow_mut().insert(member.to_string(), Ok(()));
+            self.members.borrow_mut().insert(member.to_string(), None);
             sleep(PERIOD).await;
         }
     }
@@ -199,8 +199,8 @@ impl Health {
         let mut all = Vec::from_iter(fault.map(|text| {
             Problem::new(ProblemKind::Store, format!("the store ({}) {text}", self.place))
         }));
-        for (member, result) in self.members.borrow().iter() {
-            let Err(cause) = result else { continue };
+        for (member, failure) in self.members.borrow().iter() {
+            let Some(cause) = failure else { continue };
             let text = format!(
                 "{member} does not answer ({cause}): start it again. Failovers need a majority of the members"
             );

@@ -12,7 +12,8 @@ use routing::placement::{Placement, PlacementRule};
 use tokio::time::{Instant, timeout_at};
 
 use super::term::Leader;
-use crate::product::{KEY_SPACE, Product};
+use crate::error::{DashboardError, Result};
+use crate::product::{KEY_SPACE, Product, Refusal};
 
 /// It is shorter than the time for which another dashboard waits for the leader.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,12 +34,14 @@ impl Leader {
     pub(super) async fn look_up(&self, key: &[u8], database: u16, access: KeyAccess) -> KeyReport {
         let (location, servers) = self.control.read(|product| locate(product, key, database));
         let stored = match self.refusal_of(access) {
-            Some(reason) => Err(reason.to_owned()),
+            Some(reason) => Err(Refusal::new(reason).into()),
             None => self.stored_key(&servers, key, database).await,
         };
         match stored {
             Ok(stored) => KeyReport { location, stored, unknown_because: None },
-            Err(reason) => KeyReport { location, stored: None, unknown_because: Some(reason) },
+            Err(error) => {
+                KeyReport { location, stored: None, unknown_because: Some(error.to_string()) }
+            }
         }
     }
 
@@ -52,7 +55,8 @@ impl Leader {
                 Some("`key_names` hides keys from all but signed-in operators")
             }
             (KeyAccess::UnlessHidden, None) => Some(
-                "the setting `key_names` of a proxy is unknown, so only signed-in operators see keys",
+                "the setting `key_names` of a proxy is unknown, so only signed-in operators see \
+                 keys",
             ),
         }
     }
@@ -63,17 +67,17 @@ impl Leader {
         servers: &[String],
         key: &[u8],
         database: u16,
-    ) -> Result<Option<StoredKey>, String> {
+    ) -> Result<Option<StoredKey>> {
         if servers.is_empty() {
-            return Err("its slot has no server".to_owned());
+            return Err(Refusal::new("its slot has no server").into());
         }
         let deadline = Instant::now() + LOOKUP_TIMEOUT;
         for addr in servers {
             match timeout_at(deadline, self.control.servers.stored_key(addr, database, key)).await {
                 Ok(Ok(None)) => {}
                 Ok(Ok(stored)) => return Ok(stored),
-                Ok(Err(error)) => return Err(format!("{addr}: {error}")),
-                Err(_) => return Err(format!("{addr} does not answer")),
+                Ok(Err(error)) => return Err(DashboardError::Server(format!("{addr}: {error}"))),
+                Err(_) => return Err(DashboardError::Server(format!("{addr} does not answer"))),
             }
         }
         Ok(None)

@@ -155,9 +155,10 @@ pub(crate) fn problems(members: &Members, last: &Observations) -> Vec<Problem> {
                 let SettingNames { server_password, admin_password, proxy_password, .. } =
                     config::setting_names();
                 let text = format!(
-                    "the proxy {addr} refuses the password, so slots cannot change: the dashboards need its \
-                     `{server_password}`, or its `{admin_password}` as their `{proxy_password}`. If another proxy has \
-                     taken its address, remove it with force"
+                    "the proxy {addr} refuses the password, so slots cannot change: the dashboards \
+                     need its `{server_password}`, or its `{admin_password}` as their \
+                     `{proxy_password}`. If another proxy has taken its address, remove it with \
+                     force"
                 );
                 return Some(Problem::new(ProblemKind::SilentProxy, text));
             }

@@ -65,7 +65,8 @@ impl fmt::Display for PowerLoss {
             Self::Nothing { is_durable: false } => {
                 write!(
                     f,
-                    "{NOTHING}, if the primary returns. Without durable writes, a replica may lack some"
+                    "{NOTHING}, if the primary returns. Without durable writes, a replica may lack \
+                     some"
                 )
             }
             Self::Unknown => f.write_str("the loss is unknown, because no server is in sync yet"),
