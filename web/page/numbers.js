@@ -41,6 +41,7 @@ export function span(ms) {
     const value = Math.floor(seconds / length);
     seconds -= value * length;
     if (value > 0 || (unit === "s" && parts.length === 0)) parts.push(`${value}${THIN}${unit}`);
+    else if (parts.length > 0) break;
   }
   return parts.slice(0, 2).join(" ");
 }
