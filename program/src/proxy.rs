@@ -430,7 +430,8 @@ fn warn_about_open_access(
     {
         warn!(
             log,
-            "clients that do not log in may do everything: add `user default off` to `acl_file`, or set `{}`",
+            "clients that do not log in may do everything: add `user default off` to `acl_file`, \
+             or set `{}`",
             config::setting_names().client_password
         );
     }

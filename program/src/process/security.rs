@@ -34,8 +34,8 @@ impl Security {
         security.acl_file.iter().for_each(|users| security.files.add(users));
         anyhow::ensure!(
             !config.tls_auth_clients_user || security.restricts_clients(config),
-            "with `tls_auth_clients_user`, the certificate of a disabled or unknown user would have all rights: \
-             add `user default off` to `acl_file`, or set `{}`",
+            "with `tls_auth_clients_user`, the certificate of a disabled or unknown user would \
+             have all rights: add `user default off` to `acl_file`, or set `{}`",
             config::setting_names().client_password
         );
         Ok(security)

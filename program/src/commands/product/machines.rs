@@ -102,7 +102,8 @@ fn observers(remaining: &Observers) -> String {
     };
     let Observers { dashboards, dashboards_before, proxies, proxies_before } = remaining;
     format!(
-        "- {dashboards} of {dashboards_before} dashboards and {proxies} of {proxies_before} proxies would remain{effect}"
+        "- {dashboards} of {dashboards_before} dashboards and {proxies} of {proxies_before} \
+         proxies would remain{effect}"
     )
 }
 
