@@ -34,7 +34,7 @@ frameworks:
 
 # Run the test suite of Redis and write docs/reference/compatibility.md, or run some units: just compat unit/multi
 compat *units:
-    cargo build --profile fast --features samaritan-discovery --package keyway && KEYWAY_BIN=target/fast/keyway integration/redis_suite/run {{units}}
+    cargo build --profile fast --package keyway && KEYWAY_BIN=target/fast/keyway integration/redis_suite/run {{units}}
 
 # Run each kind of simulation with this number of seeds. KEYWAY_SEED=7 repeats one seed, KEYWAY_TRACE=1 prints every event.
 sim seeds="100":

@@ -191,7 +191,7 @@ fn from_unix(io: UnixStream) -> io::Result<TcpStream> {
 ///
 /// # Errors
 /// Those of the operating system.
-pub(crate) fn configure(io: &impl AsFd, keepalive: Duration) -> io::Result<()> {
+pub fn configure(io: &impl AsFd, keepalive: Duration) -> io::Result<()> {
     let io = SockRef::from(io);
     io.set_tcp_nodelay(true)?;
     if keepalive.is_zero() {

@@ -12,6 +12,7 @@ mod keys;
 mod placement;
 mod product;
 pub(crate) mod redaction;
+pub(crate) mod samaritan;
 mod serve;
 pub(crate) mod settings;
 mod setup;
@@ -252,6 +253,8 @@ pub(crate) struct ProxyArgs {
     /// Ignored with a warning: the proxy writes no dumps
     #[arg(long, value_name = "DIR", help_heading = "Codis")]
     pub(crate) dump_path: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) samaritan: samaritan::SamaritanArgs,
 }
 
 impl ProxyArgs {

@@ -68,6 +68,9 @@ fn failed(error: &anyhow::Error, status: ExitCode) -> ExitCode {
 
 /// The command line. With the name of another program, this one runs the command that replaces it.
 fn arguments(mut arguments: Vec<OsString>) -> Vec<OsString> {
+    if let Some(translated) = cli::samaritan::translated(&arguments) {
+        return translated;
+    }
     let name = arguments.first().and_then(|program| Path::new(program).file_name());
     let replaced = name.and_then(|name| REPLACED.iter().find(|(known, _)| name == *known));
     if let Some((_, command)) = replaced

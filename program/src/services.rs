@@ -4,11 +4,12 @@
 //! main thread: admin server of Samaritan, log, StatsD, management server
 //!   │ ▲ Started, Ended
 //!   ├─┴─► thread of service 1: proxy::serve, with its own actix system, workers and admin API
-//!   └─┴─► thread of service 2: ...
+//!   ├─┴─► thread of service 2: ...
+//!   └───► thread of a TCP service: the crate `relay`
 //! ```
 //!
-//! The services of the file run as long as the process: if one cannot start, the process exits with its error. A
-//! management server can add, change and remove other services at any time.
+//! The services of the file run as long as the process: if one cannot start, the process exits with its error. Only
+//! one whose port is taken tries again. A management server can add, change and remove other services at any time.
 //!
 //! A signal stops all services. A new process can take over their clients: see [`crate::hot_restart::services`].
 //!
@@ -21,7 +22,7 @@ mod supervisor;
 mod thread;
 
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::PathBuf;
 
 use config::Config;
 use discovery::services::{ManagementServer, Services, follow};
@@ -44,7 +45,7 @@ use crate::proxy::{self, Signals};
 /// Runs all services until they are shut down or replaced.
 pub(crate) fn run(
     loaded: Loaded,
-    pidfile: Option<&Path>,
+    pidfile: Option<PathBuf>,
     replaces: bool,
 ) -> anyhow::Result<Progress> {
     let Loaded { bootstrap, common, process: config, warnings } = loaded;
@@ -68,7 +69,6 @@ pub(crate) fn run(
             let last_servers = old.as_ref().map(OldServices::last_servers).unwrap_or_default();
             net::spawn(follow(server, last_servers, found, log.clone()));
         }
-        let pidfile = pidfile.map(Path::to_owned);
         let process =
             Process { common, config, level, open_files, pidfile, progress: progress.clone(), log };
         Supervisor::new(process, bootstrap, sockets, old)?.run(services, signals).await?;

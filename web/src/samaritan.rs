@@ -3,6 +3,7 @@
 //! | file         | contents                                                  |
 //! |--------------|-----------------------------------------------------------|
 //! | `metrics.rs` | the metrics of all services, with the names of Samaritan  |
+//! | `relays.rs`  | those of the TCP services                                 |
 //! | `formats.rs` | the text formats of `/stats`, of Prometheus and of StatsD |
 //!
 //! ```text
@@ -18,6 +19,7 @@
 
 mod formats;
 mod metrics;
+mod relays;
 
 use std::io;
 use std::net::TcpListener;
@@ -30,6 +32,7 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use actors::queries::Workers;
 use actors::worker::Shared;
 use config::{Config, Secret};
+use relay::RelayStats;
 use slog::{Logger, info, o};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
@@ -86,8 +89,12 @@ pub struct ServicesAdmin {
 /// All services at one time.
 #[derive(Clone, Default)]
 pub struct RunningServices {
-    /// Those that accept clients.
+    /// The services for Redis that accept clients.
     pub services: Vec<RunningService>,
+    /// The TCP services that accept clients, with their names.
+    pub relays: Vec<(String, Arc<RelayStats>)>,
+    /// The names of the services that do not accept clients yet.
+    pub waiting: Vec<String>,
     /// The response of `/config`.
     pub config_page: String,
 }
@@ -123,8 +130,8 @@ struct State {
 }
 
 impl State {
-    fn services(&self) -> Vec<RunningService> {
-        self.admin.running.borrow().services.clone()
+    fn services(&self) -> RunningServices {
+        self.admin.running.borrow().clone()
     }
 
     /// Whether the request has one of these secrets, as `Authorization: Bearer ...`.

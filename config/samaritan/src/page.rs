@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use crate::bootstrap::{Address, Service};
+use crate::service::{Address, Service};
 
 /// The response of `GET /config`, with the address of the admin API and all services.
 #[must_use]

@@ -66,6 +66,11 @@ impl<'f> Value<'f> {
         self.findings.borrow_mut().errors.push(self.problem(text));
     }
 
+    /// Whether any error was reported in the file so far.
+    pub(crate) fn has_errors(&self) -> bool {
+        !self.findings.borrow().errors.is_empty()
+    }
+
     /// Reports a warning.
     pub(crate) fn warn(&self, text: &str) {
         self.findings.borrow_mut().warnings.push(self.problem(text));
@@ -92,6 +97,11 @@ impl<'f> Value<'f> {
     pub(crate) fn text(&self) -> Option<&'f str> {
         let text = self.scalar().filter(|text| !text.is_empty());
         text.or_else(|| self.expected("a text that is not empty"))
+    }
+
+    /// Text that may be empty.
+    pub(crate) fn text_or_empty(&self) -> Option<&'f str> {
+        self.scalar().or_else(|| self.expected("a text"))
     }
 
     /// An integer from 0 to `max`.

@@ -71,6 +71,7 @@ mod shared_transactions;
 mod sockets;
 mod split_transactions;
 mod strange_servers;
+mod tcp_services;
 mod tls;
 mod tls_servers;
 mod transactions;

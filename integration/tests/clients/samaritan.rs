@@ -191,12 +191,11 @@ fn a_statsd_receives_the_metrics_of_samaritan() {
 #[test]
 fn a_service_that_cannot_start_stops_the_process() {
     let servers = [RedisServer::start()];
-    let taken = std::net::TcpListener::bind(local(0)).expect("bind a socket");
-    let port = taken.local_addr().expect("an address").port();
+    // No machine can listen on a multicast address, so waiting would not help.
     let file = format!(
         "admin: {{bind: {{ip: 127.0.0.1, port: 0}}}}\nstatic_services:\n{}{}",
         service("good", free_port(), "", &servers),
-        service("bad", port, "", &servers)
+        service("bad", free_port(), "", &servers).replacen("127.0.0.1", "'ff02::1'", 1)
     );
     let dir = TempDir::new().expect("make a folder");
     let mut process = Process::spawn("keyway", &mut keyway(&dir, &file)).expect("start");

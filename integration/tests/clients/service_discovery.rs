@@ -162,7 +162,7 @@ fn an_invalid_service_does_not_affect_others() {
     let (good, broken) = (free_port(), free_port());
     management.set("good", redis(good), [port(&server)]);
     management.set("taken", redis(taken_port), [port(&server)]);
-    management.set("tcp", Config { protocol: 1, ..redis(broken) }, [port(&server)]);
+    management.set("mysql", Config { protocol: 2, ..redis(broken) }, [port(&server)]);
     management.set("fixed", redis(broken), [port(&server)]);
     let mut client = connect(good);
     // Neither settings nor servers that cannot be used replace the old ones.
@@ -179,7 +179,7 @@ fn an_invalid_service_does_not_affect_others() {
     assert_eq!(client.text(&["SET", "a", "1"]), "+OK\r\n");
     drop(taken);
     assert_eq!(connect(taken_port).text(&["GET", "a"]), "$1\r\n1\r\n");
-    management.set("tcp", redis(broken), [port(&server)]);
+    management.set("mysql", redis(broken), [port(&server)]);
     assert_eq!(connect(broken).text(&["GET", "a"]), "$1\r\n1\r\n");
     assert_eq!(client.text(&["GET", "a"]), "$1\r\n1\r\n");
     let allowed = ["invalid settings of a service", "retrying", "management server ignored"];

@@ -32,7 +32,7 @@ pub(crate) fn run(file: &Path, topology: Option<&str>, is_dashboard: bool) -> Re
         risks.extend(loaded.config.open_port());
         (loaded.warnings, config::has_secrets::<DashboardConfig>(&name, &text))
     } else if services::is_services_file(file) {
-        (services::read(&name, &text).inspect_err(settings::report_warnings)?.1, false)
+        (services::read(&name, &text, None).inspect_err(settings::report_warnings)?.1, false)
     } else if topology.is_none() && config::ServeLoader::is_for(&text) {
         config::use_names_of_serve();
         let config::Loaded { config, warnings, .. } = settings::load_served(&name, &text)?;

@@ -5,8 +5,7 @@ use std::path::Path;
 use config::Loaded;
 use slog::warn;
 
-use crate::cli::ProxyArgs;
-use crate::cli::settings;
+use crate::cli::{ProxyArgs, samaritan, settings};
 use crate::hot_restart::Progress;
 use crate::process::logging::Log;
 use crate::process::notify::has_service_manager;
@@ -24,10 +23,14 @@ const STATUS_RELOADED: u8 = 75;
 
 /// Runs the proxy until it is shut down.
 pub(crate) fn run(args: &ProxyArgs) -> Result<(), Failure> {
-    if let Some(path) = args.config.as_deref().filter(|path| services::is_services_file(path)) {
-        let loaded = services::load(args, path)?;
-        let pidfile = args.settings.pidfile.as_deref().map(Path::new);
-        return ended(&services::run(loaded, pidfile, args.replace)?);
+    if let Some(path) = args.config.as_deref().or(args.samaritan.default_file())
+        && (args.samaritan.is_chosen || services::is_services_file(path))
+    {
+        return run_services(args, path);
+    }
+    if args.samaritan.data.is_some() || args.samaritan.service.is_some() {
+        let text = "--data and --service are for a file of Samaritan: add --config samaritan.yaml";
+        return Err(Failure::Usage(settings::usage_error(text)));
     }
     let Loaded { mut config, warnings, given } = settings::load(args)?;
     let mut slots = slots::load(args, &config)?;
@@ -53,6 +56,16 @@ pub(crate) fn run(args: &ProxyArgs) -> Result<(), Failure> {
     limits::fit_open_files(&mut config, workers, &log)?;
     limits::fit_memory(&mut config, &given, &log);
     status_of(proxy::run(config, (slots, security), dashboard, args.replace, log, level, file))
+}
+
+/// Runs the services of a file of Samaritan.
+fn run_services(args: &ProxyArgs, path: &Path) -> Result<(), Failure> {
+    let loaded = services::load(args, path)?;
+    let pidfile = match &args.settings.pidfile {
+        Some(path) => Some(path.into()),
+        None => args.samaritan.default_pidfile()?,
+    };
+    ended(&services::run(loaded, pidfile, args.replace || samaritan::has_parent())?)
 }
 
 /// The exit status of a proxy.

@@ -14,6 +14,8 @@
 //! not frozen: a service has a single server, or gets its slots from its cluster. The new process uses those of the
 //! old one if the configured nodes do not respond.
 //!
+//! A TCP service only passes on its listening socket. The old process serves the open connections itself.
+//!
 //! The name of the socket through which the processes find each other contains the address of `admin.bind`.
 //!
 //! Bounds: one new process at a time, and one link per service.
@@ -59,6 +61,9 @@ pub(super) enum Answer {
         pid: u32,
         #[serde(default)]
         format: Format,
+        /// The addresses of the services that wait for their ports. The new process may wait for them, too.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        waiting: Vec<SocketAddr>,
     },
     /// The process cannot be replaced now.
     Refused(String),
@@ -92,6 +97,9 @@ pub(crate) struct ServiceState {
     pub(crate) next_client_id: u64,
     /// Its password for clients, if a client has changed it.
     pub(crate) password: Option<ChangedPassword>,
+    /// For a TCP service: the endpoints that its checks have found unhealthy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unhealthy: Vec<SocketAddr>,
 }
 
 /// The address of the socket for a process with this address for its admin API.

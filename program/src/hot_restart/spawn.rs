@@ -141,8 +141,10 @@ fn start(program: &Path) -> anyhow::Result<Detached> {
     ensure!(std::process::id() != 1, FIRST_PROCESS);
     let mut arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     if !arguments.iter().any(|argument| argument == "--replace") {
-        // Behind `proxy`, and before `--`.
-        arguments.insert(1.min(arguments.len()), "--replace".into());
+        // Behind the command, and before `--`. A link with the name of another program has no command.
+        let has_command =
+            arguments.first().is_some_and(|first| first == "proxy" || first == "serve");
+        arguments.insert(usize::from(has_command), "--replace".into());
     }
     Detached::start(program, arguments)
 }

@@ -89,6 +89,11 @@ fn clients_max(open_files: u64, workers: usize) -> usize {
     usize::try_from(clients).unwrap_or(usize::MAX)
 }
 
+/// The maximum number of connections of a TCP service, each of which needs two files.
+pub(crate) fn relayed_connections_max(open_files: u64) -> usize {
+    clients_max(open_files, 1) / 2
+}
+
 /// The maximum number of admin connections: a sixteenth of the limit of open files.
 pub(crate) fn admin_connections_max() -> anyhow::Result<usize> {
     let (open_files, _) = Resource::NOFILE.get().context("read the open files limit")?;

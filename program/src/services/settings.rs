@@ -1,6 +1,6 @@
 //! The settings of the services in a `samaritan.yaml`.
 //!
-//! Each service becomes a proxy with the normal settings, in this order of precedence:
+//! Each service for Redis becomes a proxy with the normal settings, in this order of precedence:
 //!
 //! ```text
 //! defaults  <  samaritan.yaml  <  environment  <  flags
@@ -18,7 +18,7 @@ use config::{
     Problem, ProtoType, Secret, StatePath,
 };
 use discovery::services::IS_SUPPORTED;
-use samaritan::{Address, Bootstrap, Endpoint, EndpointType, ReadStrategy, parse};
+use samaritan::{Address, Bootstrap, Endpoint, EndpointType, Protocol, ReadStrategy, parse_for};
 
 use crate::cli::ProxyArgs;
 use crate::cli::settings;
@@ -111,16 +111,23 @@ pub(crate) fn load(args: &ProxyArgs, path: &Path) -> Result<Loaded, Failure> {
             path.display()
         ))));
     }
-    let (bootstrap, mut warnings) =
-        read(&path.display().to_string(), &settings::read(path)?).map_err(refused)?;
-    let flags = args.settings.given().map(|(flag, key, value)| (flag, key, value.to_owned()));
+    let text = settings::read(path)?;
+    let belong = args.samaritan.service.as_deref();
+    let (mut bootstrap, mut warnings) =
+        read(&path.display().to_string(), &text, belong).map_err(refused)?;
+    if let (Some(discovery), Some(id)) = (&mut bootstrap.discovery, &args.settings.proxy_id) {
+        discovery.id = Some(id.clone());
+    }
+    let flags = args.settings.given().filter(|(_, key, _)| *key != "proxy_id");
+    let flags = flags.map(|(flag, key, value)| (flag, key, value.to_owned()));
     let common = Common {
         log_level: bootstrap.log_level,
         environment: environment()?,
         flags: flags.collect(),
     };
-    let count = bootstrap.services.len();
-    let own = bootstrap.services.iter().map(|it| config_of(it, bootstrap.log_level, count));
+    let mut proxies: Vec<_> = bootstrap.services.iter().collect();
+    proxies.retain(|service| service.config.protocol == Protocol::Redis);
+    let own = proxies.iter().map(|service| config_of(service, bootstrap.log_level, proxies.len()));
     let mut process = None;
     for own in own.chain([process_config(bootstrap.log_level)]) {
         let loaded = common.load(own.clone()).map_err(refused)?;
@@ -158,13 +165,17 @@ fn unsupported(config: &Config) -> Option<&'static str> {
     .find_map(|(name, is_set)| is_set.then_some(name))
 }
 
-/// Reads the text of a file. `name` appears in errors.
-pub(crate) fn read(name: &str, text: &str) -> Result<(Bootstrap, Vec<Problem>), ConfigError> {
+/// Reads the text of a file. `name` appears in errors, and `belong` replaces `instance.belong`.
+pub(crate) fn read(
+    name: &str,
+    text: &str,
+    belong: Option<&str>,
+) -> Result<(Bootstrap, Vec<Problem>), ConfigError> {
     let place = |problem: samaritan::Problem| {
         let samaritan::Problem { line, column, text } = problem;
         Problem { origin: Origin::File { name: name.to_owned(), line, column }, text }
     };
-    let parsed = parse(text, IS_SUPPORTED);
+    let parsed = parse_for(text, IS_SUPPORTED, belong);
     let warnings = parsed.findings.warnings.into_iter().map(place).collect();
     match parsed.bootstrap {
         Some(bootstrap) => Ok((bootstrap, warnings)),
@@ -177,7 +188,7 @@ pub(crate) fn read(name: &str, text: &str) -> Result<(Bootstrap, Vec<Problem>), 
 
 /// `host:port`, an IPv6 address in brackets.
 pub(super) fn text(address: Address) -> String {
-    SocketAddr::new(address.ip, address.port).to_string()
+    SocketAddr::from(address).to_string()
 }
 
 fn addresses(servers: &[BackendUrl]) -> String {
@@ -288,7 +299,7 @@ static_services:
 
     #[test]
     fn a_service_becomes_a_proxy() {
-        let (bootstrap, warnings) = read("a.yaml", FILE).unwrap();
+        let (bootstrap, warnings) = read("a.yaml", FILE, None).unwrap();
         assert_eq!(warnings, []);
         let config = config_of(&bootstrap.services[0], bootstrap.log_level, 1);
         let config = Loader::from_config(config).finish().unwrap().config;
@@ -314,7 +325,7 @@ static_services:
 
     #[test]
     fn errors_have_the_name_and_the_line_of_the_file() {
-        let error = read("a.yaml", "admin:\n  bin: 1\n").unwrap_err();
+        let error = read("a.yaml", "admin:\n  bin: 1\n", None).unwrap_err();
         assert!(error.to_string().starts_with("a.yaml:"), "{error}");
     }
 

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! If a service gets other settings, a new proxy with these settings takes over its sockets and its clients. If it
-//! cannot start, the old one continues. New nodes of the same cluster need no new proxy.
+//! cannot start, the old one continues. New nodes of the same cluster need no new proxy. A TCP service starts at once, and
+//! takes all changes while it runs: see [`relayed`].
 //!
 //! The process ends when the last thread has ended after a signal, a request of the admin API, or the end of a
 //! service. It also ends when a new process has replaced it: see [`handover`].
@@ -18,22 +19,26 @@
 mod change;
 mod entry;
 mod handover;
+mod relayed;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use config::Config;
 use discovery::services::{SERVICES_MAX, Services};
-use samaritan::{Bootstrap, Service, config_page};
+use relay::Relay;
+use samaritan::{Bootstrap, Protocol, config_page};
 use slog::{Logger, info, warn};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until};
 use web::{RunningServices, ServicesAdmin, ServicesServer, serve_services};
 
-use self::entry::{Entry, Running};
+use self::entry::{Entry, PortUnavailable, Running};
+use self::relayed::Relayed;
 use super::settings::Common;
 use super::thread::{Event, From, Reporter};
 use crate::hot_restart::Progress;
@@ -78,7 +83,9 @@ pub(super) struct Supervisor {
     stop: Arc<Notify>,
     sender: Sender<(From, Event)>,
     events: Receiver<(From, Event)>,
-    /// Threads that have not ended.
+    /// The relays that accept no clients any more, but still have connections.
+    ending_relays: Vec<Relay>,
+    /// The threads of proxies that have not ended.
     threads: usize,
     /// The threads whose proxy has not started yet. Their entries may be gone.
     attempts: BTreeSet<u64>,
@@ -111,6 +118,7 @@ impl Supervisor {
             stop: Arc::default(),
             sender,
             events,
+            ending_relays: Vec::new(),
             threads: 0,
             attempts: BTreeSet::new(),
             threads_total: 0,
@@ -131,7 +139,7 @@ impl Supervisor {
             self.entries.insert(name.clone(), Entry::new(service, true));
             self.advance(&name).await;
         }
-        while !self.is_stopping || self.threads > 0 {
+        while !self.is_stopping || self.threads > 0 || !self.ending_relays.is_empty() {
             if let Err(error) = self.finish_start().await {
                 self.stop_all(Err(error));
                 continue;
@@ -152,11 +160,13 @@ impl Supervisor {
                     let services = found.borrow_and_update().clone();
                     self.update(services).await;
                 }
+                () = oldest_ended(&self.ending_relays) => drop(self.ending_relays.remove(0)),
                 () = retry => self.retry().await,
                 () = self.stop.notified() => self.stop_all(Ok(())),
                 _ = signals.next() => {
-                    // The services receive the signal, too. Without the entries, their sockets are closed.
+                    // The proxies receive the signal, too. Without the entries, their sockets are closed.
                     self.begin_stop();
+                    self.stop_relays(self.process.config.shutdown_timeout);
                     self.entries.clear();
                 }
             }
@@ -179,22 +189,33 @@ impl Supervisor {
         self.take_over().await?;
         self.is_main = true;
         let log = &self.process.log;
-        info!(log, "all services are running"; "services" => self.entries.len(), "admin" => %addr);
+        let waiting =
+            self.entries.values().filter(|entry| entry.is_static && entry.waits_for_port).count();
+        if waiting == 0 {
+            info!(log, "all services are running";
+                "services" => self.entries.len(), "admin" => %addr);
+        } else {
+            warn!(log, "some services wait for their ports, and the others are running";
+                "waiting" => waiting, "admin" => %addr);
+        }
         notify(READY, log);
         Ok(())
     }
 
     /// Adds, changes and removes the services of the management server.
     async fn update(&mut self, services: Services) {
+        // A service with another protocol has nothing in common with the old one.
         let is_removed = |(name, entry): (&String, &Entry)| {
-            (!entry.is_static && !services.contains_key(name)).then(|| name.clone())
+            let protocol = services.get(name).map(|service| service.config.protocol);
+            (!entry.is_static && protocol != Some(entry.wanted.config.protocol))
+                .then(|| name.clone())
         };
         let removed: Vec<String> = self.entries.iter().filter_map(is_removed).collect();
         for name in removed {
             info!(self.process.log, "service removed by the management server: its clients are disconnected";
                 "service" => &name);
             if let Some(entry) = self.entries.remove(&name) {
-                entry.stop();
+                self.ending_relays.extend(entry.stop(self.process.config.shutdown_timeout));
             }
         }
         for (name, service) in services {
@@ -281,11 +302,15 @@ impl Supervisor {
         if self.is_stopping {
             return;
         }
-        if entry.is_static && entry.running.is_none() {
+        // After a mistake in the port of a service, a hot restart must fail, or the clients of the old port would lose it.
+        let address = entry.wanted.config.listener.address.into();
+        let may_wait = error.is::<PortUnavailable>()
+            && self.old.as_ref().is_none_or(|old| old.waiting.contains(&address));
+        if entry.is_static && !self.is_main && entry.served().is_none() && !may_wait {
             return self.stop_all(Err(error.context(format!("service `{name}`"))));
         }
         if let Some(error) = entry.failed(&error) {
-            let text = match entry.running {
+            let text = match entry.served() {
                 Some(_) => "the service keeps its old settings and servers, retrying",
                 None => "the service cannot start, retrying",
             };
@@ -305,18 +330,29 @@ impl Supervisor {
         for name in names {
             self.advance(&name).await;
         }
+        self.publish();
     }
 
-    /// Starts a proxy if a service needs a new one.
+    /// Starts a proxy if a service needs a new one, or starts or updates its relay.
     async fn advance(&mut self, name: &str) {
         let Some(entry) = self.entries.get_mut(name).filter(|_| !self.is_stopping) else { return };
         if entry.retry_at.is_some() || entry.starting.is_some() || entry.is_up_to_date() {
             return;
         }
+        if entry.wanted.config.protocol == Protocol::Tcp {
+            if let Err(error) = entry.update_relay(&self.process, self.old.as_mut()).await {
+                self.not_started(name, error);
+            }
+            return;
+        }
         self.threads_total += 1;
         let (thread, events) = (self.threads_total, self.sender.clone());
         let reporter = Reporter { service: name.to_owned(), thread, events };
-        let services = self.entries.len();
+        let services = self
+            .entries
+            .values()
+            .filter(|entry| entry.wanted.config.protocol == Protocol::Redis)
+            .count();
         let others = self.entries.values().filter_map(|entry| entry.running.as_ref());
         let workers = others.map(Running::workers).sum();
         let Some(entry) = self.entries.get_mut(name) else { return };
@@ -337,8 +373,17 @@ impl Supervisor {
         self.begin_stop();
         // Their sockets are closed, too. A service that is still starting is stopped after its start.
         for entry in std::mem::take(&mut self.entries).into_values() {
-            entry.stop();
+            self.ending_relays.extend(entry.stop(self.process.config.shutdown_timeout));
         }
+    }
+
+    /// Closes the ports of all TCP services. No relay serves its open connections for longer than `limit`.
+    fn stop_relays(&mut self, limit: Duration) {
+        for relay in &self.ending_relays {
+            relay.stop(limit);
+        }
+        let running = self.entries.values_mut().filter_map(|entry| entry.relayed.take());
+        self.ending_relays.extend(running.map(|relayed| relayed.stop(limit)));
     }
 
     fn begin_stop(&mut self) {
@@ -351,11 +396,19 @@ impl Supervisor {
 
     /// Updates the admin server.
     fn publish(&self) {
-        let running = || self.entries.values().filter_map(|entry| entry.running.as_ref());
-        let definitions: Vec<&Service> = running().map(|running| &running.service).collect();
+        let entries = || self.entries.values();
+        let waiting = entries().filter(|entry| entry.served().is_none());
         self.running.send_replace(RunningServices {
-            config_page: config_page(self.bootstrap.admin, definitions),
-            services: running().map(Running::for_admin).collect(),
+            config_page: config_page(self.bootstrap.admin, entries().filter_map(Entry::served)),
+            services: entries()
+                .filter_map(|entry| entry.running.as_ref())
+                .map(Running::for_admin)
+                .collect(),
+            relays: entries()
+                .filter_map(|entry| entry.relayed.as_ref())
+                .map(Relayed::for_admin)
+                .collect(),
+            waiting: waiting.map(|entry| entry.wanted.name.clone()).collect(),
         });
     }
 
@@ -370,5 +423,13 @@ impl Supervisor {
         };
         serve_services(sockets.admin.try_clone()?, admin, limits::admin_connections_max()?)
             .context("start the admin server")
+    }
+}
+
+/// Waits until the oldest of some relays has ended. Without one, it waits without end.
+async fn oldest_ended(relays: &[Relay]) {
+    match relays.first() {
+        Some(relay) => relay.ended().await,
+        None => std::future::pending().await,
     }
 }

@@ -101,7 +101,11 @@ pub(super) fn prometheus(metrics: &[Metric], hostname: &str) -> String {
 }
 
 fn write_samples(text: &mut String, name: &str, metric: &Metric, hostname: &str) {
-    let mut labels = vec![("service_name", &*metric.service), ("redis_cmd", &*metric.command)];
+    let mut labels = vec![
+        ("service_name", &*metric.service),
+        ("redis_cmd", &*metric.command),
+        ("endpoint", &*metric.endpoint),
+    ];
     labels.retain(|(_, value)| !value.is_empty());
     labels.insert(0, ("hostname", hostname));
     match &metric.value {
@@ -155,7 +159,7 @@ mod tests {
     use super::*;
 
     fn metric(command: &str, name: &'static str, value: Value) -> Metric {
-        Metric { service: "a".to_owned(), command: command.to_owned(), name, value }
+        Metric { command: command.to_owned(), ..Metric::new("a", name, value) }
     }
 
     /// One request with 3 µs and four with 7 ms.

@@ -1,6 +1,6 @@
 //! The metrics of all services, with the names of Samaritan.
 //!
-//! Metrics of Samaritan that Keyway does not measure are missing; docs/switching/samaritan.md lists them.
+//! docs/reference/samaritan.md lists them.
 //!
 //! Bounds: the fields of a service, and four values per used command.
 
@@ -12,7 +12,7 @@ use actors::stats::latency::{Histogram, RequestClass, Snapshot};
 use actors::stats::slow_log::LatencyEvent;
 use actors::worker::{CommandCounts, Shared};
 
-use super::RunningService;
+use super::{RunningServices, relays};
 use crate::proxy::view;
 
 /// The value of a metric.
@@ -46,29 +46,51 @@ pub(super) struct Metric {
     pub(super) service: String,
     /// In lower case; empty for other metrics.
     pub(super) command: String,
+    /// The address of an endpoint of a TCP service; empty for other metrics.
+    pub(super) endpoint: String,
     /// The last part of its name.
     pub(super) name: &'static str,
     pub(super) value: Value,
 }
 
 impl Metric {
-    /// The full name, such as `service.a.redis.get.total`.
-    pub(super) fn full_name(&self) -> String {
-        let Self { service, command, name, .. } = self;
-        match (service.as_str(), command.as_str()) {
-            ("", _) => (*name).to_owned(),
-            (service, "") => format!("service.{service}.{name}"),
-            (service, command) => format!("service.{service}.redis.{command}.{name}"),
+    /// A metric of a service, or with an empty name of the process.
+    pub(super) fn new(service: &str, name: &'static str, value: Value) -> Self {
+        Self {
+            service: clean(service),
+            command: String::new(),
+            endpoint: String::new(),
+            name,
+            value,
         }
     }
 
-    /// The name without service and command, such as `service.redis.total`.
-    pub(super) fn family(&self) -> String {
-        match (self.service.as_str(), self.command.as_str()) {
-            ("", _) => self.name.to_owned(),
-            (_, "") => format!("service.{}", self.name),
-            _ => format!("service.redis.{}", self.name),
+    /// The full name, such as `service.a.redis.get.total`.
+    pub(super) fn full_name(&self) -> String {
+        let Self { service, command, endpoint, name, .. } = self;
+        if service.is_empty() {
+            (*name).to_owned()
+        } else if !command.is_empty() {
+            format!("service.{service}.redis.{command}.{name}")
+        } else if !endpoint.is_empty() {
+            format!("service.{service}.endpoint.{}.{name}", clean(endpoint).replace(['[', ']'], ""))
+        } else {
+            format!("service.{service}.{name}")
         }
+    }
+
+    /// The name without service, command and endpoint, such as `service.redis.total`.
+    pub(super) fn family(&self) -> String {
+        let scope = if self.service.is_empty() {
+            ""
+        } else if !self.command.is_empty() {
+            "service.redis."
+        } else if !self.endpoint.is_empty() {
+            "service.endpoint."
+        } else {
+            "service."
+        };
+        format!("{scope}{}", self.name)
     }
 }
 
@@ -100,27 +122,28 @@ impl LastFlush {
 }
 
 /// Reads the current metrics. Those of the servers are missing while a worker does not respond.
-pub(super) async fn metrics(services: &[RunningService]) -> Vec<Metric> {
+pub(super) async fn metrics(all: &RunningServices) -> Vec<Metric> {
     // All queries are sent before the first answer is awaited.
-    let overviews: Vec<_> = services.iter().map(|service| service.workers.overview()).collect();
-    let live = Value::Gauge(1);
-    let mut metrics =
-        vec![Metric { service: String::new(), command: String::new(), name: "live", value: live }];
-    for (service, overview) in services.iter().zip(overviews) {
+    let overviews: Vec<_> = all.services.iter().map(|service| service.workers.overview()).collect();
+    let mut metrics = vec![Metric::new("", "live", Value::Gauge(1))];
+    for (service, overview) in all.services.iter().zip(overviews) {
         let overview = overview.await;
-        let name = clean(&service.name);
         let mut values = of_clients(&service.shared);
         values.extend(of_cluster(&service.shared));
         if overview.workers_silent == 0 {
             values.extend(of_backends(&overview.backends));
         }
-        metrics.extend(values.into_iter().map(|(metric, value)| Metric {
-            service: name.clone(),
-            command: String::new(),
-            name: metric,
-            value,
-        }));
-        metrics.extend(commands(&service.shared, &name));
+        values.push(("listening", Value::Gauge(1)));
+        metrics.extend(
+            values.into_iter().map(|(name, value)| Metric::new(&service.name, name, value)),
+        );
+        metrics.extend(commands(&service.shared, &service.name));
+    }
+    for (service, stats) in &all.relays {
+        metrics.extend(relays::metrics(service, stats));
+    }
+    for service in &all.waiting {
+        metrics.push(Metric::new(service, "listening", Value::Gauge(0)));
     }
     metrics
 }
@@ -218,10 +241,8 @@ fn commands(shared: &Shared, service: &str) -> Vec<Metric> {
             ("latency_micros", Value::Histogram(latency, 1)),
         ];
         metrics.extend(values.map(|(metric, value)| Metric {
-            service: service.to_owned(),
             command: name.clone(),
-            name: metric,
-            value,
+            ..Metric::new(service, metric, value)
         }));
     }
     metrics
@@ -243,10 +264,8 @@ mod tests {
     #[test]
     fn names_contain_the_service_without_dots() {
         let metric = |service: &str, command: &str| Metric {
-            service: clean(service),
             command: command.to_owned(),
-            name: "total",
-            value: Value::Counter(1),
+            ..Metric::new(service, "total", Value::Counter(1))
         };
         assert_eq!(metric("a.b", "get").full_name(), "service.a_b.redis.get.total");
         assert_eq!(metric("a.b", "").full_name(), "service.a_b.total");
@@ -256,10 +275,7 @@ mod tests {
 
     #[test]
     fn a_flush_returns_the_changes_since_the_last_one() {
-        let metric = |value| {
-            let (service, command) = ("a".to_owned(), String::new());
-            vec![Metric { service, command, name: "x", value }]
-        };
+        let metric = |value| vec![Metric::new("a", "x", value)];
         let mut last = LastFlush::default();
         for (total, change) in [(5, 5), (7, 2), (7, 0), (1, 0), (2, 1)] {
             let changes = last.advance(metric(Value::Counter(total)));

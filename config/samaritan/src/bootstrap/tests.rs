@@ -1,6 +1,9 @@
+use std::time::Duration;
+
 use proptest::prelude::*;
 
 use super::*;
+use crate::{Checker, Compression, EndpointType, Policy, Protocol, ReadStrategy, RedisOption};
 
 /// The smallest valid file.
 const SMALL: &str = "
@@ -73,7 +76,7 @@ staticServices:
     let [one, two] = bootstrap.services.as_slice() else { panic!("{bootstrap:?}") };
     assert_eq!(one.config.listener.connection_limit, 7);
     assert_eq!(one.config.connect_timeout, Duration::from_millis(500));
-    assert_eq!(one.config.lb_policy, Some("LEAST_CONNECTION"));
+    assert_eq!(one.config.lb_policy, Policy::LeastConnection);
     let compression = Some(Compression { enable: true, threshold: 100 });
     let option = RedisOption { read_strategy: ReadStrategy::Replica, compression };
     assert_eq!(one.config.redis_option, Some(option));
@@ -92,9 +95,8 @@ fn errors_name_the_path_and_a_solution() {
     );
     check(
         "protocol: Redis",
-        "protocol: TCP",
-        "7:17: `static_services[0].config.protocol` is not supported: Keyway only proxies Redis. Use \
-         HAProxy or `stream` of nginx for TCP, and remove this service",
+        "protocol: TCP\n      health_check: {interval: 1s}",
+        "8:21: `static_services[0].config.health_check` requires `timeout`, such as `3s`",
     );
     check(
         "protocol: Redis",
@@ -121,7 +123,18 @@ fn invalid_files_are_refused() {
         assert!(errors.contains(expected), "{errors}");
     };
     check("admin: {bind: {ip: 127.0.0.1, port: 12345}}", "", "requires `admin`");
-    check("protocol: Redis", "protocol: MySQL", "ProxySQL");
+    check("protocol: Redis", "protocol: MySQL", "at least one service for `Redis` or `TCP`");
+    for (checker, expected) in [
+        ("tcp_checker: {}, redis_checker: {}", "has several checkers"),
+        ("mysql_checker: {}", "requires `username`"),
+        ("atcp_checker: {action: []}", "at least one action"),
+        ("atcp_checker: {action: [{send: 'PING!', expect: ImEi}]}", "must be base64"),
+        ("atcp_checker: {action: [{send: ImEi, expect: YQ==}]}", "must be a text in quotes"),
+    ] {
+        let config =
+            format!("protocol: TCP\n      health_check: {{interval: 1s, timeout: 1s, {checker}}}");
+        check("protocol: Redis", &config, expected);
+    }
     check("protocol: Redis", "protocol: UNKNOWN", "one of `Redis`");
     check("protocol: Redis", "protocol: Redis\n      tcp_option: {}", "does not match `protocol`");
     check("port: 12345", "port: 65536", "an integer from 0 to 65535");
@@ -159,6 +172,26 @@ fn services_can_come_from_a_management_server() {
     let parsed = parse(&format!("{SMALL}{source}\n"), true);
     assert_eq!(parsed.bootstrap.unwrap().discovery, None);
     assert!(parsed.findings.warnings[0].text.contains("has no effect without `instance.belong`"));
+}
+
+#[test]
+fn a_tcp_service_has_its_check_and_one_for_mysql_is_skipped() {
+    let config = "protocol: TCP\n      tcp_option: {}\n      healthCheck: {interval: 2s, timeout: 1s, fallThreshold: 3, \
+                  atcpChecker: {action: [{send: IlBJTkdcclxuIg==, expect: YiIyYiI=}]}}";
+    let (_, skipped) = SMALL.split_once("static_services:\n").unwrap();
+    let skipped = skipped.replace("name: one", "name: two").replace("Redis", "MySQL");
+    let parsed = parse(&(SMALL.replace("protocol: Redis", config) + &skipped), true);
+    assert!(parsed.findings.warnings[0].text.contains("starts no service"), "{parsed:?}");
+    let [service] = &parsed.bootstrap.unwrap().services[..] else { panic!("one service") };
+    assert_eq!(service.config.protocol, Protocol::Tcp);
+    let check = service.config.health_check.as_ref().unwrap();
+    let Checker::Exchange { steps } = &check.checker else { panic!("{check:?}") };
+    assert_eq!((steps[0].send.bytes(), steps[0].expect.bytes()), (&b"PING\r\n"[..], &b"+"[..]));
+    let action = serde_json::json!([{"send": "IlBJTkdcclxuIg==", "expect": "YiIyYiI="}]);
+    assert_eq!(
+        serde_json::to_value(check).unwrap(),
+        serde_json::json!({"interval": "2s", "timeout": "1s", "fallThreshold": 3, "atcpChecker": {"action": action}})
+    );
 }
 
 #[test]

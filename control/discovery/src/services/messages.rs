@@ -1,20 +1,23 @@
 //! The messages of the management server, and their conversion to the types of the configuration file.
 //!
-//! The rules and defaults are those of the file (crate `samaritan`). Only services for Redis are accepted.
+//! The rules and defaults are those of the file (crate `samaritan`).
 
 use std::net::IpAddr;
 use std::time::Duration;
 
+use config::Secret;
 use samaritan::{
-    Address, CONNECT_TIMEOUT, Compression, Endpoint, EndpointType, IDLE_TIMEOUT, Listener,
-    ReadStrategy, RedisOption, ServiceConfig,
+    Address, CONNECT_TIMEOUT, Checker, Compression, Endpoint, EndpointType, Exchange, HealthCheck,
+    IDLE_TIMEOUT, Listener, Payload, PayloadError, Policy, Protocol, ReadStrategy, RedisOption,
+    ServiceConfig,
 };
 use thiserror::Error;
 
 #[expect(unreachable_pub, reason = "the crate `integration` exports the same file")]
 pub(super) mod wire;
 
-/// The number of the protocol of Redis.
+/// The numbers of the protocols.
+const TCP: i32 = 1;
 const REDIS: i32 = 3;
 
 /// The value that marks a server which is only used without others.
@@ -25,7 +28,7 @@ const BACKUP: i32 = 1;
 pub(super) enum Invalid {
     #[error("it has no settings")]
     Empty,
-    #[error("its protocol is not Redis: Keyway only proxies Redis")]
+    #[error("its protocol is not Redis or TCP")]
     Protocol,
     #[error("`{0}` is missing")]
     Missing(&'static str),
@@ -33,6 +36,10 @@ pub(super) enum Invalid {
     Address(String),
     #[error("`{field}` cannot be {value}")]
     Value { field: &'static str, value: i64 },
+    #[error("a text of its health check {0}")]
+    Payload(#[from] PayloadError),
+    #[error("its health check has no valid `username`")]
+    Username,
 }
 
 fn value(field: &'static str, value: impl Into<i64>) -> Invalid {
@@ -63,9 +70,15 @@ pub(super) fn config_of(config: &wire::Config) -> Result<ServiceConfig, Invalid>
     if *config == wire::Config::default() {
         return Err(Invalid::Empty);
     }
-    if config.protocol != REDIS {
-        return Err(Invalid::Protocol);
-    }
+    let protocol = match config.protocol {
+        REDIS => Protocol::Redis,
+        TCP => Protocol::Tcp,
+        _ => return Err(Invalid::Protocol),
+    };
+    let health_check = match &config.health_check {
+        Some(check) if protocol == Protocol::Tcp => Some(health_check_of(check)?),
+        _ => None,
+    };
     let listener = config.listener.as_ref().ok_or(Invalid::Missing("listener"))?;
     let address = listener.address.as_ref().ok_or(Invalid::Missing("listener.address"))?;
     let listener =
@@ -74,11 +87,48 @@ pub(super) fn config_of(config: &wire::Config) -> Result<ServiceConfig, Invalid>
         listener,
         connect_timeout: timeout("connect_timeout", config.connect_timeout, CONNECT_TIMEOUT)?,
         idle_timeout: timeout("idle_timeout", config.idle_timeout, IDLE_TIMEOUT)?,
-        lb_policy: samaritan::lb_policy(config.lb_policy)
+        lb_policy: Policy::numbered(config.lb_policy)
             .ok_or_else(|| value("lb_policy", config.lb_policy))?,
-        protocol: "Redis",
+        health_check,
+        protocol,
         redis_option: config.redis_option.as_ref().map(redis_option_of).transpose()?,
     })
+}
+
+/// The health check of a TCP service.
+fn health_check_of(check: &wire::HealthCheck) -> Result<HealthCheck, Invalid> {
+    let required = |field, given: Option<wire::Duration>| {
+        duration_of(field, given.ok_or(Invalid::Missing(field))?)
+    };
+    Ok(HealthCheck {
+        interval: required("health_check.interval", check.interval)?,
+        timeout: required("health_check.timeout", check.timeout)?,
+        fall_threshold: check.fall_threshold,
+        rise_threshold: check.rise_threshold,
+        checker: checker_of(check)?,
+    })
+}
+
+fn checker_of(check: &wire::HealthCheck) -> Result<Checker, Invalid> {
+    if let Some(wire::AtcpChecker { action: actions }) = &check.atcp_checker {
+        if actions.is_empty() {
+            return Err(Invalid::Missing("atcp_checker.action"));
+        }
+        let mut steps = Vec::new();
+        for action in actions {
+            steps.push(Exchange {
+                send: Payload::parse(&action.send)?,
+                expect: Payload::parse(&action.expect)?,
+            });
+        }
+        Ok(Checker::Exchange { steps })
+    } else if let Some(mysql) = &check.mysql_checker {
+        Checker::mysql(&mysql.username).ok_or(Invalid::Username)
+    } else if let Some(redis) = &check.redis_checker {
+        Ok(Checker::Redis { password: Secret::new(&redis.password) })
+    } else {
+        Ok(Checker::Connect {})
+    }
 }
 
 /// The settings for Redis.
@@ -100,19 +150,20 @@ fn redis_option_of(option: &wire::RedisOption) -> Result<RedisOption, Invalid> {
     Ok(RedisOption { read_strategy, compression: compression.transpose()? })
 }
 
-/// A duration above zero.
+/// A time limit that has a default.
 fn timeout(
     field: &'static str,
     given: Option<wire::Duration>,
     default: Duration,
 ) -> Result<Duration, Invalid> {
-    let Some(wire::Duration { seconds, nanos }) = given else { return Ok(default) };
-    let duration = match (u64::try_from(seconds), u32::try_from(nanos)) {
+    given.map_or(Ok(default), |given| duration_of(field, given))
+}
+
+/// A duration above zero.
+fn duration_of(field: &'static str, given: wire::Duration) -> Result<Duration, Invalid> {
+    let duration = match (u64::try_from(given.seconds), u32::try_from(given.nanos)) {
         (Ok(seconds), Ok(nanos)) if nanos < 1_000_000_000 => Duration::new(seconds, nanos),
         _ => Duration::ZERO,
     };
-    match duration.is_zero() {
-        true => Err(value(field, seconds)),
-        false => Ok(duration),
-    }
+    if duration.is_zero() { Err(value(field, given.seconds)) } else { Ok(duration) }
 }

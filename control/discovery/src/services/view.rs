@@ -6,13 +6,13 @@
 //! ```
 //!
 //! A service is complete when it has valid settings and at least one server. Later, it keeps its last ones while
-//! the server sends invalid settings or no servers.
+//! the server sends invalid settings or no servers. Only a TCP service loses its last server, if that is removed by name.
 //!
 //! Pure. Bounds: see `services.rs`; each name has at most [`NAME_BYTES_MAX`].
 
 use std::collections::BTreeMap;
 
-use samaritan::{Endpoint, Service, ServiceConfig};
+use samaritan::{Endpoint, Protocol, Service, ServiceConfig};
 
 use super::messages::{Invalid, config_of, endpoint_of, wire};
 use super::{LastServers, SERVICES_MAX, Services};
@@ -41,6 +41,8 @@ struct Entry {
     endpoints: Vec<Endpoint>,
     /// The last ones that were not empty.
     used: Vec<Endpoint>,
+    /// Whether the server has removed those. One that has just restarted may send an empty list, which removes nothing.
+    are_all_removed: bool,
     /// Whether the server has named the service since the last connection.
     is_named: bool,
     /// The same for its servers.
@@ -125,6 +127,9 @@ impl View {
         }
         if !entry.endpoints.is_empty() {
             entry.used.clone_from(&entry.endpoints);
+            entry.are_all_removed = false;
+        } else if !response.removed.is_empty() {
+            entry.are_all_removed = true;
         }
         result
     }
@@ -133,7 +138,8 @@ impl View {
     pub(super) fn services(&self) -> Services {
         let complete = self.entries.iter().filter_map(|(name, entry)| {
             let config = entry.config.clone().filter(|_| !entry.used.is_empty())?;
-            let endpoints = entry.used.clone();
+            let has_none = entry.are_all_removed && config.protocol == Protocol::Tcp;
+            let endpoints = if has_none { Vec::new() } else { entry.used.clone() };
             Some((name.clone(), Service { name: name.clone(), config, endpoints }))
         });
         complete.collect()

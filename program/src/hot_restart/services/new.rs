@@ -33,6 +33,8 @@ const _: () = assert!(START_TIMEOUT.as_secs() < PREPARE_TIMEOUT.as_secs());
 pub(crate) struct OldServices {
     link: Link,
     pub(crate) services: Vec<OldService>,
+    /// The addresses of its services that wait for their ports.
+    pub(crate) waiting: Vec<SocketAddr>,
     /// This process fails if it does not serve clients by then.
     pub(crate) deadline: Instant,
     is_serving: watch::Sender<bool>,
@@ -63,7 +65,7 @@ impl OldServices {
         link.check_peer()?;
         link.send(&Request::Begin(Begin::new()), b"", &[]).await?;
         let mut services = Vec::new();
-        let sockets = loop {
+        let (sockets, waiting) = loop {
             let Received { message, descriptors, .. } = next(&mut link).await?;
             match (message, <[OwnedFd; 2]>::try_from(descriptors)) {
                 (Answer::Refused(reason), _) => {
@@ -76,15 +78,15 @@ impl OldServices {
                         link: Link::from_std(clients.into())?,
                     });
                 }
-                (Answer::Offer { version, pid, .. }, Ok([admin, requests])) => {
+                (Answer::Offer { version, pid, waiting, .. }, Ok([admin, requests])) => {
                     info!(log, "replacing the running proxy"; "pid" => pid, "version" => version);
-                    break ProcessSockets::new(admin.into(), Some(requests.into()))?;
+                    break (ProcessSockets::new(admin.into(), Some(requests.into()))?, waiting);
                 }
                 (_, Err(_)) => bail!("the running proxy has sent no sockets"),
             }
         };
         let (deadline, is_serving) = (Instant::now() + START_TIMEOUT, watch::Sender::new(false));
-        Ok(Some((Self { link, services, deadline, is_serving }, sockets)))
+        Ok(Some((Self { link, services, waiting, deadline, is_serving }, sockets)))
     }
 
     /// The servers of the services that a management server has sent to the old process.

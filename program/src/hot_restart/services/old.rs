@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::os::fd::AsFd as _;
 use std::os::unix::net::{UnixListener as StdUnixListener, UnixStream as StdUnixStream};
 use std::time::Duration;
@@ -55,11 +55,12 @@ impl ProcessSockets {
     }
 
     /// Offers the services to a new process, and waits until it serves clients. Returns the successor of each
-    /// service that continues.
+    /// service that continues. `waiting`: the addresses of the services that wait for their ports.
     pub(crate) async fn offer(
         &self,
         mut link: Link,
         services: Vec<OfferedService>,
+        waiting: Vec<SocketAddr>,
         progress: &Progress,
         log: &Logger,
     ) -> anyhow::Result<BTreeMap<String, Successor>> {
@@ -75,7 +76,8 @@ impl ProcessSockets {
             bail!(reason);
         }
         let sent =
-            timeout(PREPARE_TIMEOUT, self.send(&mut link, services, format_max.common())).await;
+            timeout(PREPARE_TIMEOUT, self.send(&mut link, services, waiting, format_max.common()))
+                .await;
         let mut successors = sent.context("the new process does not continue")??;
         let Request::Serving { continued } = next(&mut link).await?.message else {
             bail!("unexpected message");
@@ -90,6 +92,7 @@ impl ProcessSockets {
         &self,
         link: &mut Link,
         services: Vec<OfferedService>,
+        waiting: Vec<SocketAddr>,
         format: Format,
     ) -> anyhow::Result<BTreeMap<String, Successor>> {
         let mut successors = BTreeMap::new();
@@ -102,8 +105,12 @@ impl ProcessSockets {
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let mut descriptors = vec![self.admin.as_fd()];
         descriptors.extend(self.requests.as_ref().map(UnixListener::as_fd));
-        link.send(&Answer::Offer { version, pid: std::process::id(), format }, b"", &descriptors)
-            .await?;
+        link.send(
+            &Answer::Offer { version, pid: std::process::id(), format, waiting },
+            b"",
+            &descriptors,
+        )
+        .await?;
         Ok(successors)
     }
 }

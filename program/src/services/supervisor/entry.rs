@@ -1,5 +1,6 @@
-//! A service with its running proxy, and with the one that is starting.
+//! A service with its running proxy, and with the one that is starting. A TCP service has a relay instead: see `relayed.rs`.
 
+use std::io::ErrorKind;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use actors::listener::ListenerActor;
 use actors::topology::QuerySlots;
 use anyhow::{Context as _, ensure};
 use net::Backoff;
+use relay::Relay;
 use samaritan::{Address, Service};
 use slog::o;
 use tokio::sync::{oneshot, watch};
@@ -16,6 +18,7 @@ use tokio::time::{Instant, timeout};
 
 use super::Process;
 use super::change::{Change, change};
+use super::relayed::Relayed;
 use crate::hot_restart::old::Successor;
 use crate::hot_restart::services::new::OldServices;
 use crate::hot_restart::services::{OfferedService, ServiceState, SlotRanges};
@@ -28,6 +31,9 @@ use crate::services::thread::{Before, Event, Reporter, Start, spawn};
 /// The delays before the next attempt to start a proxy.
 const DELAYS: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
 
+/// The delay before the next attempt to open a port that is taken, as in Samaritan.
+const PORT_DELAY: Duration = Duration::from_millis(500);
+
 /// How long a running proxy may take to report its slots.
 const SLOTS_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -38,6 +44,9 @@ pub(super) struct Entry {
     pub(super) is_static: bool,
     pub(super) running: Option<Running>,
     pub(super) starting: Option<Starting>,
+    pub(super) relayed: Option<Relayed>,
+    /// Whether the last attempt has failed because the address for clients was not available.
+    pub(super) waits_for_port: bool,
     /// The time of the next attempt after a failure.
     pub(super) retry_at: Option<Instant>,
     /// The listener of the running proxy. It can change while clients of an old process still arrive.
@@ -76,6 +85,8 @@ impl Entry {
             is_static,
             running: None,
             starting: None,
+            relayed: None,
+            waits_for_port: false,
             retry_at: None,
             listener: None,
             backoff: Backoff::new(DELAYS.0, DELAYS.1),
@@ -90,8 +101,15 @@ impl Entry {
         self.succeeded();
     }
 
+    /// The settings with which it accepts clients. `None`: it accepts none.
+    pub(super) fn served(&self) -> Option<&Service> {
+        let of_proxy = self.running.as_ref().map(|running| &running.service);
+        of_proxy.or(self.relayed.as_ref().map(|relayed| &relayed.service))
+    }
+
     /// The next failure is a new one.
-    fn succeeded(&mut self) {
+    pub(super) fn succeeded(&mut self) {
+        self.waits_for_port = false;
         self.backoff.reset();
         (self.retry_at, self.failures) = (None, 0);
         self.failure.clear();
@@ -101,7 +119,9 @@ impl Entry {
     /// not logged: a removed service may need a moment to close its port.
     pub(super) fn failed(&mut self, error: &anyhow::Error) -> Option<String> {
         self.thaw();
-        self.retry_at = Some(Instant::now() + self.backoff.next_delay());
+        self.waits_for_port = error.is::<PortUnavailable>();
+        let delay = if self.waits_for_port { PORT_DELAY } else { self.backoff.next_delay() };
+        self.retry_at = Some(Instant::now() + delay);
         self.failures += 1;
         let text = format!("{error:#}");
         let is_new = self.failures > 1 && self.failure != text;
@@ -217,6 +237,9 @@ impl Entry {
 
     /// What a new process needs to continue the service, if it is running.
     pub(super) async fn offered(&self) -> anyhow::Result<Option<OfferedService>> {
+        if let Some(relayed) = &self.relayed {
+            return Ok(Some(relayed.offered(self.is_static)?));
+        }
         let Some(Running { service, proxy, sockets, .. }) = &self.running else { return Ok(None) };
         let table = timeout(SLOTS_TIMEOUT, proxy.topology.send(QuerySlots)).await;
         let table = table.with_context(|| format!("query the slots of `{}`", service.name))??;
@@ -232,6 +255,7 @@ impl Entry {
             clients: proxy.shared.clients(),
             next_client_id: proxy.shared.next_client_id(),
             password: proxy.shared.users.freeze_password(),
+            unhealthy: Vec::new(),
         };
         Ok(Some(OfferedService { state, socket: sockets.clients.try_clone()? }))
     }
@@ -241,11 +265,14 @@ impl Entry {
         self.running.iter().for_each(|running| running.proxy.shared.users.thaw_password());
     }
 
-    /// Finishes the requests in flight, and disconnects the clients.
-    pub(super) fn stop(self) {
+    /// Finishes the requests in flight, and disconnects the clients. A relay continues with its open connections for at most
+    /// `relay_limit`, and is returned.
+    #[must_use]
+    pub(super) fn stop(self, relay_limit: Duration) -> Option<Relay> {
         if let Some(running) = self.running {
             running.stop();
         }
+        self.relayed.map(|relayed| relayed.stop(relay_limit))
     }
 }
 
@@ -263,8 +290,21 @@ fn continue_servers(service: &mut Service, old: &ServiceState) -> Before {
     }
 }
 
-async fn listen(address: Address) -> anyhow::Result<TcpListener> {
-    Ok(bind("clients", &settings::text(address)).await?.into_std()?)
+/// Another process has the address for clients, or this machine does not have it yet. Both can change.
+#[derive(Debug, thiserror::Error)]
+#[error("{0:#}")]
+pub(super) struct PortUnavailable(anyhow::Error);
+
+pub(super) async fn listen(address: Address) -> anyhow::Result<TcpListener> {
+    match bind("clients", &settings::text(address)).await {
+        Ok(listener) => Ok(listener.into_std()?),
+        Err(error) => match error.downcast_ref().map(std::io::Error::kind) {
+            Some(ErrorKind::AddrInUse | ErrorKind::AddrNotAvailable) => {
+                Err(PortUnavailable(error).into())
+            }
+            _ => Err(error),
+        },
+    }
 }
 
 impl Running {

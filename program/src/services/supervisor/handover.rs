@@ -8,13 +8,14 @@ use tokio::time::Instant;
 
 use super::Supervisor;
 use super::entry::Entry;
+use crate::cli::samaritan;
 use crate::hot_restart::Link;
 use crate::hot_restart::services::new::OldService;
 use crate::proxy::{Signals, replace_pidfile};
 
 impl Supervisor {
     /// The services that must start before the process is ready: those of the file, and those that continue a
-    /// service of the old process.
+    /// service of the old process. Without those that wait for their ports.
     pub(super) fn awaited(&self) -> impl Iterator<Item = &str> {
         let of_file = self.bootstrap.services.iter().map(|service| service.name.as_str());
         let old = self.old.iter().flat_map(|old| &old.services);
@@ -23,8 +24,11 @@ impl Supervisor {
             let is_expected = !offered.state.is_static && self.bootstrap.discovery.is_some();
             successor.as_deref().or(is_expected.then_some(offered.state.name.as_str()))
         });
-        let is_missing =
-            |name: &&str| self.entries.get(*name).is_none_or(|it| it.running.is_none());
+        let is_missing = |name: &&str| {
+            self.entries
+                .get(*name)
+                .is_none_or(|entry| entry.served().is_none() && !entry.waits_for_port)
+        };
         of_file.chain(continued).filter(is_missing)
     }
 
@@ -72,7 +76,10 @@ impl Supervisor {
             for entry in self.entries.values() {
                 services.extend(entry.offered().await?);
             }
-            sockets.offer(link, services, &self.process.progress, &log).await
+            let waiting = self.entries.values().filter(|entry| entry.waits_for_port);
+            let waiting =
+                waiting.map(|entry| entry.wanted.config.listener.address.into()).collect();
+            sockets.offer(link, services, waiting, &self.process.progress, &log).await
         };
         let offered = tokio::select! {
             offered = offered => offered,
@@ -88,6 +95,7 @@ impl Supervisor {
         };
         self.is_main = false;
         self.begin_stop();
+        self.stop_relays(samaritan::drain_time());
         for (name, entry) in std::mem::take(&mut self.entries) {
             match (successors.remove(&name), entry.running) {
                 (Some(successor), Some(running)) => running.hand_over(successor),

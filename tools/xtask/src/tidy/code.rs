@@ -35,7 +35,7 @@ const STARTERS: [&str; 6] = [
 const START_FUNCTIONS: [&str; 4] = ["start", "start_default", "start_in_arbiter", "create"];
 
 /// The crates of the proxy itself, without tests and tools.
-const PRODUCT: [&str; 7] = ["src", "actors", "config", "control", "core", "net", "web"];
+const PRODUCT: [&str; 8] = ["src", "actors", "config", "control", "core", "net", "relay", "web"];
 
 pub(super) fn check(source: &Source) -> Vec<Finding> {
     let mut findings = purity(source);

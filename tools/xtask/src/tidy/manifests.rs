@@ -10,13 +10,14 @@ use super::source::Tree;
 
 /// The allowed dependencies between crates. The tools (`bench`, `fuzz`,
 /// `xtask`) are not restricted.
-const DIRECTIONS: [(&str, &[&str]); 22] = [
+const DIRECTIONS: [(&str, &[&str]); 23] = [
     // It chooses the features of the others.
     ("keyway", &["program", "coordinator", "discovery"]),
     (
         "program",
         &[
             "web",
+            "relay",
             "dashboard",
             "mover",
             "transfer",
@@ -43,6 +44,7 @@ const DIRECTIONS: [(&str, &[&str]); 22] = [
             "net",
             "config",
             "hot_keys",
+            "relay",
             "routing",
         ],
     ),
@@ -71,6 +73,8 @@ const DIRECTIONS: [(&str, &[&str]); 22] = [
         "actors",
         &["acl", "net", "routing", "command", "compression", "rdb", "resp", "config", "hot_keys"],
     ),
+    // It only uses the histograms of `actors`.
+    ("relay", &["actors", "net", "config", "samaritan"]),
     ("net", &["resp", "routing", "config"]),
     ("command", &["resp", "routing"]),
     ("coordinator", &["net", "routing", "integration"]),
@@ -118,6 +122,7 @@ const RESERVED: [(&str, &[&str]); 6] = [
             "mover",
             "transfer",
             "net",
+            "relay",
             "coordinator",
             "bench",
             "integration",

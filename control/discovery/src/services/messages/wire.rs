@@ -1,4 +1,4 @@
-//! The protobuf messages of Samaritan's service `api.DiscoveryService`, as far as they concern Redis.
+//! The protobuf messages of Samaritan's service `api.DiscoveryService`, as far as they have an effect.
 //!
 //! Unknown fields are ignored. All responses are changes; the first one after a subscription contains everything.
 //! The management server of the tests includes this file.
@@ -84,6 +84,8 @@ pub struct Address {
 pub struct Config {
     #[prost(message, optional, tag = "1")]
     pub listener: Option<Listener>,
+    #[prost(message, optional, tag = "2")]
+    pub health_check: Option<HealthCheck>,
     #[prost(message, optional, tag = "3")]
     pub connect_timeout: Option<Duration>,
     #[prost(message, optional, tag = "4")]
@@ -133,4 +135,49 @@ pub struct Compression {
     pub algorithm: i32,
     #[prost(uint32, tag = "3")]
     pub threshold: u32,
+}
+
+/// It has at most one checker. Without one, or with `tcp_checker`, a check only connects.
+#[derive(Clone, PartialEq, Message)]
+pub struct HealthCheck {
+    #[prost(message, optional, tag = "1")]
+    pub interval: Option<Duration>,
+    #[prost(message, optional, tag = "2")]
+    pub timeout: Option<Duration>,
+    #[prost(uint32, tag = "3")]
+    pub fall_threshold: u32,
+    #[prost(uint32, tag = "4")]
+    pub rise_threshold: u32,
+    #[prost(message, optional, tag = "6")]
+    pub atcp_checker: Option<AtcpChecker>,
+    #[prost(message, optional, tag = "7")]
+    pub mysql_checker: Option<MysqlChecker>,
+    #[prost(message, optional, tag = "8")]
+    pub redis_checker: Option<RedisChecker>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct AtcpChecker {
+    #[prost(message, repeated, tag = "1")]
+    pub action: Vec<Action>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct Action {
+    #[prost(bytes = "vec", tag = "1")]
+    pub send: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    pub expect: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct MysqlChecker {
+    #[prost(string, tag = "1")]
+    pub username: String,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct RedisChecker {
+    #[prost(string, tag = "1")]
+    pub password: String,
 }

@@ -94,7 +94,7 @@ fn invalid_messages_change_nothing() {
     let mut view = two();
     for (invalid, error) in [
         (wire::Config::default(), Invalid::Empty),
-        (wire::Config { protocol: 1, ..config(1) }, Invalid::Protocol),
+        (wire::Config { protocol: 2, ..config(1) }, Invalid::Protocol),
         (wire::Config { listener: None, ..config(1) }, Invalid::Missing("listener")),
         (config(0), Invalid::Address("10.0.0.1:0".into())),
         (config(70_000), Invalid::Address("10.0.0.1:70000".into())),
