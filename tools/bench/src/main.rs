@@ -12,7 +12,7 @@
 //! migrations (bulk_move.rs), `--unread` the effect of clients that do not read large replies
 //! (unread.rs), and `--instructions` the instructions per request (instructions.rs). `--security`
 //! measures TLS and restricted users (security.rs), and `--operations` transactions, queues and more (operations.rs).
-//! `--neighbours` measures a light client beside heavy ones (neighbours.rs).
+//! `--neighbours` measures a light client beside heavy ones (neighbours.rs), and `--tcp` a TCP service (tcp.rs).
 //!
 //! The most important result is the CPU time of the proxy per request. Requests per second are
 //! limited by the machine, because load generator, proxy and servers run on it together.
@@ -41,6 +41,7 @@ mod relay;
 mod report;
 mod security;
 mod targets;
+mod tcp;
 mod unread;
 mod workloads;
 
@@ -172,6 +173,10 @@ struct Options {
     #[arg(long, conflicts_with_all = ["only", "floors", "fills", "migration", "bulk_move", "unread", "instructions", "security", "operations", "durability", "keys", "hot_reads", "outages"])]
     neighbours: bool,
 
+    /// Measure a TCP service of a file of Samaritan instead, compared with haproxy.
+    #[arg(long, conflicts_with_all = ["only", "targets", "baseline", "floors", "fills", "migration", "bulk_move", "unread", "instructions", "security", "operations", "durability", "keys", "hot_reads", "outages", "neighbours"])]
+    tcp: bool,
+
     /// Also write the report to this file.
     #[arg(long, value_name = "FILE")]
     markdown: Option<PathBuf>,
@@ -272,6 +277,11 @@ fn run(options: &Options, processes: &Processes) -> Result<bool> {
             options,
             &security::measure(processes, &programs, options.rounds, options.seconds)?,
         )?;
+        return Ok(true);
+    }
+    if options.tcp {
+        let programs = Programs::find(&tcp::TARGETS, &options.keyway)?;
+        publish(options, &tcp::measure(processes, &programs, options.rounds, options.seconds)?)?;
         return Ok(true);
     }
     if options.neighbours {

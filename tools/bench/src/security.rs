@@ -64,7 +64,7 @@ pub(crate) fn measure(
             ("KEYWAY_SESSION_ACL_USERS", "true".to_owned()),
         ],
         haproxy_lines: format!("  bind {haproxy} ssl crt {pem}\n"),
-        password: None,
+        ..Additions::default()
     };
     let rig = Rig::start_with(
         processes,

@@ -35,7 +35,7 @@ use tempfile::TempDir;
 use crate::client::Client;
 use crate::processes::{Process, Processes};
 use crate::programs::{Program, Programs};
-use peers::{haproxy_config, nutcracker_config, predixy_config};
+use peers::{haproxy_config, nutcracker_config, predixy_config, tcp_service};
 
 /// Two, so that sharding proxies distribute keys.
 const BACKENDS: usize = 2;
@@ -95,6 +95,8 @@ pub(crate) struct Additions {
     pub(crate) haproxy_lines: String,
     /// The password for clients.
     pub(crate) password: Option<&'static str>,
+    /// Keyway relays the bytes to the first server, as haproxy does.
+    pub(crate) relays_tcp: bool,
 }
 
 /// Targets with their common backends.
@@ -314,6 +316,11 @@ impl Rig {
         let node = addrs(true).next();
         let (mut arguments, password) = (Vec::new(), self.additions.password);
         match kind {
+            TargetKind::Keyway if self.additions.relays_tcp => {
+                let file =
+                    self.write("samaritan.yaml", &tcp_service(addr, self.first_backend()?.addr))?;
+                arguments.extend(["proxy".to_owned(), "--config".to_owned(), file]);
+            }
             TargetKind::Keyway | TargetKind::Baseline => {
                 let admin = free_addr()?;
                 if kind == TargetKind::Keyway {

@@ -1,4 +1,4 @@
-//! The configuration files of the other proxies.
+//! The configuration files of the other proxies, and that of Samaritan for Keyway.
 
 use std::net::SocketAddr;
 
@@ -27,6 +27,16 @@ pub(super) fn haproxy_config(addr: SocketAddr, backend: SocketAddr) -> String {
          defaults\n  mode tcp\n  maxconn {PROXY_CONNECTIONS_MAX}\n  timeout connect 5s\n  \
          timeout client 1h\n  timeout server 1h\n\
          listen redis\n  bind {addr}\n  server redis {backend}\n"
+    )
+}
+
+pub(super) fn tcp_service(addr: SocketAddr, backend: SocketAddr) -> String {
+    let address = |addr: SocketAddr| format!("{{ip: {}, port: {}}}", addr.ip(), addr.port());
+    format!(
+        "admin: {{bind: {{ip: 127.0.0.1, port: 0}}}}\nstatic_services:\n- name: bench\n  \
+         config: {{protocol: TCP, listener: {{address: {}}}}}\n  endpoints: [{{address: {}}}]\n",
+        address(addr),
+        address(backend)
     )
 }
 
