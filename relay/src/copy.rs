@@ -12,7 +12,8 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
+use rustix::event::{PollFd, PollFlags, Timespec};
+use tokio::io::{AsyncRead as _, AsyncWrite as _, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
@@ -41,7 +42,7 @@ pub(crate) struct Side<'s> {
     unsent: Vec<u8>,
     /// Nothing more is written to it: the other side has ended, or it takes no bytes any more.
     is_finished: bool,
-    /// A write has found that its peer has reset the connection. The system reports that only once, so reads then see a normal end.
+    /// Its peer has reset the connection. The system reports that only once, to a read or a write, and reads then see a normal end.
     was_reset: bool,
     /// Whether it is closed normally when this is dropped. Otherwise it is reset, so that a stream that was cut off does not
     /// look complete.
@@ -70,7 +71,7 @@ impl<'s> Side<'s> {
             }
             Err(error) => {
                 self.is_finished = true;
-                self.was_reset = error.kind() != io::ErrorKind::BrokenPipe;
+                self.was_reset |= error.kind() != io::ErrorKind::BrokenPipe;
                 Poll::Ready(bytes.len())
             }
         }
@@ -91,6 +92,34 @@ impl<'s> Side<'s> {
             }
         }
         Poll::Ready(())
+    }
+
+    /// Waits until the system has sent all bytes that were written, or the connection has failed.
+    fn poll_all_sent(&self, cx: &mut Context<'_>) -> Poll<()> {
+        // With this option, the socket only counts as writable while no byte waits.
+        #[cfg(target_os = "linux")]
+        let _ = socket2::SockRef::from(&self.socket).set_tcp_notsent_lowat(1);
+        while ready!(self.socket.poll_write_ready(cx)).is_ok() {
+            let result = self.socket.try_io(Interest::WRITABLE, || check_writable(&self.socket));
+            if !result.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+                break;
+            }
+        }
+        Poll::Ready(())
+    }
+
+    /// Whether an end now would cut off the stream to it or from it.
+    fn is_incomplete(&self) -> bool {
+        self.was_reset || !self.unsent.is_empty()
+    }
+}
+
+/// Fails with `WouldBlock` if a working socket is not writable now.
+fn check_writable(socket: &TcpStream) -> io::Result<()> {
+    let mut sockets = [PollFd::new(socket, PollFlags::OUT)];
+    match rustix::event::poll(&mut sockets, Some(&Timespec::default()))? {
+        0 => Err(io::ErrorKind::WouldBlock.into()),
+        _ => Ok(()),
     }
 }
 
@@ -128,7 +157,7 @@ pub(crate) async fn relay(
         while timer.as_mut().poll(cx).is_ready() {
             let remaining = idle_timeout.saturating_sub(last_progress.elapsed());
             if remaining.is_zero() {
-                return Poll::Ready(client.unsent.is_empty() && server.unsent.is_empty());
+                return Poll::Ready(!client.is_incomplete() && !server.is_incomplete());
             }
             timer.set(sleep(remaining));
         }
@@ -154,10 +183,13 @@ fn poll_direction(
         }
         let mut buffer = buffer.0.borrow_mut();
         let mut read = ReadBuf::new(&mut buffer);
-        ready!(Pin::new(&mut source.socket).poll_read(cx, &mut read))?;
-        *has_progress = true;
+        source.was_reset |= ready!(Pin::new(&mut source.socket).poll_read(cx, &mut read)).is_err();
         let bytes = read.filled();
         if bytes.is_empty() {
+            // A reset discards the bytes that still wait for a slow receiver, although their sender has seen them
+            // acknowledged. A close also resets if the receiver has written something meanwhile.
+            ready!(target.poll_all_sent(cx));
+            *has_progress = true;
             if source.was_reset {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
             }
@@ -166,6 +198,7 @@ fn poll_direction(
             target.is_finished = true;
             return Poll::Ready(Ok(()));
         }
+        *has_progress = true;
         count(&source.stats.received_bytes, bytes.len());
         let written = match target.poll_write(cx, bytes) {
             Poll::Ready(written) => written,

@@ -1,6 +1,7 @@
 //! The relay between two pairs of real sockets.
 
 use std::net::Ipv4Addr;
+use std::sync::atomic::Ordering;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -72,6 +73,35 @@ async fn a_reset_does_not_look_like_the_end_of_a_stream() {
         })
         .await;
     }
+}
+
+#[tokio::test]
+async fn a_slow_receiver_gets_all_bytes_before_a_reset() {
+    // More than the client's socket holds, and less than those of the relay.
+    let sent = vec![7; 300_000];
+    let (mut client, from_client) = pair().await;
+    let (to_server, mut server) = pair().await;
+    socket2::SockRef::from(&from_client).set_send_buffer_size(200_000).unwrap();
+    let stats = SideStats::default();
+    let buffer = Buffer::default();
+    let relayed =
+        relay(Side::new(from_client, &stats), Side::new(to_server, &stats), &buffer, LONG);
+    let peers = async {
+        server.write_all(&sent).await.unwrap();
+        while stats.received_bytes.load(Ordering::Relaxed) < sent.len() as u64 {
+            tokio::task::yield_now().await;
+        }
+        server.set_zero_linger().unwrap();
+        drop(server);
+        // The relay gets its turns, and finds the reset while the client has read nothing.
+        for _ in 0..1000 {
+            tokio::task::yield_now().await;
+        }
+        let mut received = Vec::new();
+        let end = client.read_to_end(&mut received).await.unwrap_err();
+        assert_eq!((received.len(), end.kind()), (sent.len(), io::ErrorKind::ConnectionReset));
+    };
+    tokio::time::timeout(LONG / 2, async { tokio::join!(relayed, peers) }).await.unwrap();
 }
 
 #[tokio::test]
