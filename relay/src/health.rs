@@ -57,12 +57,19 @@ impl Checks {
 
 async fn watch(endpoint: Arc<EndpointStats>, settings: HealthCheck, log: Logger) {
     let mut streak = Streak::default();
+    let mut is_first = true;
     loop {
         let begun = Instant::now();
         let result = probe(endpoint.addr, &settings.checker, settings.timeout).await;
         if !result.as_ref().is_err_and(|error| error.is_local()) {
             let before = endpoint.is_healthy();
-            let verdict = streak.add(result.is_ok(), before, &settings);
+            // An earlier verdict may come from a mistake in earlier settings, so one success is enough to end it.
+            let verdict = if is_first && result.is_ok() {
+                Some(true)
+            } else {
+                streak.add(result.is_ok(), before, &settings)
+            };
+            is_first = false;
             endpoint.set_healthy(verdict);
             match result {
                 Err(error) if verdict != before => {

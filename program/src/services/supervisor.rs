@@ -50,6 +50,10 @@ use crate::process::notify::{READY, STOPPING, notify};
 use crate::process::pidfile::PidFile;
 use crate::proxy::Signals;
 
+/// How long TCP connections are served when the process stops. A pool never closes its connections, and nobody serves new
+/// clients until the process has ended and was started again.
+const RELAY_SHUTDOWN_MAX: Duration = Duration::from_secs(1);
+
 /// Events that wait for the main thread: more than all threads send while it starts one.
 const EVENTS_WAITING_MAX: usize = 16 * SERVICES_MAX;
 
@@ -64,7 +68,7 @@ pub(super) struct Process {
     pub(super) log: Logger,
 }
 
-/// See the module.
+/// Starts, replaces and stops the services of the process.
 pub(super) struct Supervisor {
     process: Process,
     bootstrap: Bootstrap,
@@ -144,6 +148,10 @@ impl Supervisor {
                 self.stop_all(Err(error));
                 continue;
             }
+            if self.is_stopping && self.threads == 0 {
+                // The next process needs the port, and may start before the relays have ended.
+                self.stop_admin_server().await;
+            }
             let retry = self.entries.values().filter_map(|entry| entry.retry_at);
             let retry = retry.chain(self.old.as_ref().map(|old| old.deadline)).min();
             let retry = async {
@@ -166,15 +174,19 @@ impl Supervisor {
                 _ = signals.next() => {
                     // The proxies receive the signal, too. Without the entries, their sockets are closed.
                     self.begin_stop();
-                    self.stop_relays(self.process.config.shutdown_timeout);
+                    self.stop_relays(self.relay_shutdown_time());
                     self.entries.clear();
                 }
             }
         }
+        self.stop_admin_server().await;
+        self.result
+    }
+
+    async fn stop_admin_server(&mut self) {
         if let Some(server) = self.admin_server.take() {
             server.stop().await;
         }
-        self.result
     }
 
     /// Makes the process ready, once, when all required services have started.
@@ -303,9 +315,11 @@ impl Supervisor {
             return;
         }
         // After a mistake in the port of a service, a hot restart must fail, or the clients of the old port would lose it.
+        // But Samaritan's script would answer that failure by ending the old process, too.
         let address = entry.wanted.config.listener.address.into();
-        let may_wait = error.is::<PortUnavailable>()
-            && self.old.as_ref().is_none_or(|old| old.waiting.contains(&address));
+        let was_waiting = self.old.as_ref().is_none_or(|old| old.waiting.contains(&address));
+        let may_wait =
+            error.is::<PortUnavailable>() && (was_waiting || crate::cli::samaritan::has_parent());
         if entry.is_static && !self.is_main && entry.served().is_none() && !may_wait {
             return self.stop_all(Err(error.context(format!("service `{name}`"))));
         }
@@ -371,10 +385,15 @@ impl Supervisor {
             self.result = cause;
         }
         self.begin_stop();
+        let limit = self.relay_shutdown_time();
         // Their sockets are closed, too. A service that is still starting is stopped after its start.
         for entry in std::mem::take(&mut self.entries).into_values() {
-            self.ending_relays.extend(entry.stop(self.process.config.shutdown_timeout));
+            self.ending_relays.extend(entry.stop(limit));
         }
+    }
+
+    fn relay_shutdown_time(&self) -> Duration {
+        self.process.config.shutdown_timeout.min(RELAY_SHUTDOWN_MAX)
     }
 
     /// Closes the ports of all TCP services. No relay serves its open connections for longer than `limit`.

@@ -168,3 +168,45 @@ fn a_replaced_process_resets_its_connections_at_the_limit() {
     wait_closed(listener);
     old.expect_success(&[]);
 }
+
+#[test]
+fn under_the_script_of_samaritan_a_taken_port_does_not_fail_a_hot_restart() {
+    let (machine, server, listener) = (Machine::new(), RedisServer::start(), free_port());
+    let own = service("a", listener, &[port(&server)], &json!({}));
+    let old = machine.start(std::slice::from_ref(&own));
+    let taken = service("b", port(&server), &[port(&server)], &json!({}));
+    let mut command = machine.command(json!({"static_services": [own, taken]}));
+    let new = Keyway::start(command.env("__Samaritan_Parent__", machine.pid().to_string()));
+    old.expect_success(&[]);
+    machine.wait_for_metric("b.listening: 0");
+    assert_eq!(servers_behind(listener), [port(&server)].into());
+    new.terminate(&["cannot start", "wait for their ports"]);
+}
+
+#[test]
+fn one_success_of_a_corrected_check_ends_the_old_verdict() {
+    let (machine, listener) = (Machine::new(), free_port());
+    let server = RedisServer::options().password("right").start();
+    let check = checked("redis_checker", &json!({"password": "wrong"}));
+    let mut own = service("a", listener, &[port(&server)], &check);
+    let old = machine.start(std::slice::from_ref(&own));
+    machine.wait_for_health("a", port(&server), false);
+
+    let check = &mut own["config"]["health_check"];
+    check["redis_checker"]["password"] = json!("right");
+    check["rise_threshold"] = json!(1_000_000);
+    let new = Keyway::start(machine.command(json!({"static_services": [own]})).arg("--replace"));
+    old.expect_success(&[UNHEALTHY]);
+    machine.wait_for_health("a", port(&server), true);
+    new.terminate(&[]);
+}
+
+#[test]
+fn the_connections_of_a_pool_do_not_delay_a_stop() {
+    let (machine, server, listener) = (Machine::new(), RedisServer::start(), free_port());
+    let own = service("a", listener, &[port(&server)], &json!({}));
+    let mut command = machine.command(json!({"static_services": [own]}));
+    let keyway = Keyway::start(command.env("KEYWAY_SHUTDOWN_TIMEOUT", "10m"));
+    let _idle = connect(listener);
+    keyway.terminate(&[]);
+}
