@@ -98,9 +98,15 @@ impl View {
 
     /// Sets the settings of a service. Invalid ones have no effect.
     pub(super) fn configure(&mut self, name: &str, config: &wire::Config) -> Result<(), Invalid> {
-        if let Some(entry) = self.entries.get_mut(name) {
-            entry.config = Some(config_of(config)?);
+        let Some(entry) = self.entries.get_mut(name) else { return Ok(()) };
+        let config = config_of(config)?;
+        let has_other_protocol =
+            entry.config.as_ref().is_some_and(|old| old.protocol != config.protocol);
+        if has_other_protocol && entry.are_all_removed {
+            // A service for Redis keeps its last servers, but these have never been its servers.
+            entry.used.clear();
         }
+        entry.config = Some(config);
         Ok(())
     }
 

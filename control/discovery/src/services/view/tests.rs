@@ -152,3 +152,12 @@ fn settings_have_the_defaults_of_the_file() {
     assert_eq!(option.compression.map(|it| (it.enable, it.threshold)), Some((true, 9)));
     assert_eq!(services["b"].endpoints[0].kind, EndpointType::Main);
 }
+
+#[test]
+fn removed_servers_do_not_return_with_another_protocol() {
+    let mut view = two();
+    assert_eq!(view.configure("a", &wire::Config { protocol: 1, ..config(1) }), Ok(()));
+    assert_eq!(view.move_to(&endpoints("a", &[], &[7000, 7001])), Ok(()));
+    assert_eq!(view.configure("a", &config(1)), Ok(()));
+    expect(&view, &[("b", &[7000, 7001])]);
+}
