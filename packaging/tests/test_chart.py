@@ -43,6 +43,18 @@ class Values(Case):
         first_correct = {(3, 5): 23, (3, 6): 5, (3, 7): 0}
         self.assertGreaterEqual(patch, first_correct[major, minor])
 
+    def test_only_an_image_with_etcdctl_gets_the_probe_that_needs_it(self):
+        for etcd, has_probe in [
+            ({}, True),
+            ({"image": "mirror.example.com/coreos/etcd:v3.5.21"}, True),
+            ({"image": "example.com/own/etcd:v3.5.33"}, False),
+            ({"image": "example.com/own/etcd:v3.5.33", "hasEtcdctl": True}, True),
+        ]:
+            members = render({"highAvailability": True, "etcd": etcd})["StatefulSet", "keyway-etcd"]
+            [member] = members["spec"]["template"]["spec"]["containers"]
+            self.assertEqual("startupProbe" in member, has_probe, etcd)
+            self.assertIn("readinessProbe", member)
+
     def test_values_that_cannot_work_are_refused(self):
         for values, reason in [
             ({"dashboard": {"replicas": 3}}, "several dashboards need dashboard.coordinator"),

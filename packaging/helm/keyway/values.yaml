@@ -86,6 +86,8 @@ dashboard:
 # The coordinator of `highAvailability`.
 etcd:
   image: quay.io/coreos/etcd:v3.5.33
+  # Set it for an image of your own that contains etcdctl. An update then pauses while another member is down.
+  hasEtcdctl: false
   # A secret with tls.crt, tls.key and ca.crt, for the members and their clients. Empty: the chart creates one.
   secret: ""
   # A member with an empty volume joins the running ones, and founds no cluster. Set it to replace a member.

@@ -95,6 +95,12 @@ securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true
 {{ if and .Values.highAvailability (not .Values.dashboard.coordinator.name) }}true{{ end }}
 {{- end }}
 
+{{/* The images of etcd's makers contain etcdctl. In an image without it, a probe that uses it would never pass. */}}
+{{- define "keyway.hasEtcdctl" -}}
+{{- $isOfficial := regexMatch `(^|/)(coreos|etcd-development|registry\.k8s\.io)/etcd[:@]` .Values.etcd.image -}}
+{{ if or $isOfficial .Values.etcd.hasEtcdctl }}true{{ end }}
+{{- end }}
+
 {{- define "keyway.etcdSecret" -}}
 {{- $_ := required "the values of `etcd` are missing: use --reset-then-reuse-values instead of --reuse-values" .Values.etcd -}}
 {{ .Values.etcd.secret | default (printf "%s-etcd" (include "keyway.name" .)) }}

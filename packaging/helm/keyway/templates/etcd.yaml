@@ -98,6 +98,7 @@ spec:
               valueFrom:
                 configMapKeyRef: { name: {{ $name }}, key: initial-cluster-state }
           ports: [{ name: client, containerPort: 2379 }, { name: peer, containerPort: 2380 }, { name: metrics, containerPort: 2381 }]
+          {{- if include "keyway.hasEtcdctl" . }}
           # An update stops the next member as soon as this one is ready, so that has to wait for the third one.
           startupProbe:
             exec:
@@ -114,6 +115,7 @@ spec:
             timeoutSeconds: 10
             # The member serves meanwhile, and must not be restarted.
             failureThreshold: 2147483647
+          {{- end }}
           readinessProbe:
             httpGet: { path: /health, port: metrics }
             periodSeconds: 2
