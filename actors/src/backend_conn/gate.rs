@@ -8,12 +8,12 @@
 //! I-1 the reply to a write leaves only when each awaited process has the write, by its offset in the same history.
 //! I-7 above [`HELD_BYTES_MAX`], sessions hold new writes back. The replies to executed writes only have the limits of all replies.
 //!
-//! `gate/keeper.rs` runs the confirmations, `gate/pace.rs` decides how they overlap, and `gate/pool.rs` has their connections.
+//! `gate/confirmer.rs` runs the confirmations, `gate/pace.rs` decides how they overlap, and `gate/pool.rs` has their connections.
 //!
 //! Bounds: a few confirmations at a time per worker and server, on connections that no client uses. Each covers all replies that were
 //! waiting when it began. Each reply fails after its own `backend_recv_timeout`.
 
-mod keeper;
+mod confirmer;
 mod pace;
 mod pool;
 pub(super) mod probes;
@@ -28,7 +28,7 @@ use routing::BackendAddr;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use self::keeper::Keeper;
+use self::confirmer::Confirmer;
 use self::pace::Pace;
 use self::pool::Pool;
 use crate::message::client_error::RequestFailure;
@@ -88,11 +88,11 @@ struct Gate {
     bytes: Cell<usize>,
     woken: Notify,
     /// Its tasks, and those of them that run a confirmation.
-    keepers: Cell<usize>,
+    confirmers: Cell<usize>,
     busy: Cell<usize>,
     pace: Pace,
     /// The position that its server has told last.
-    last_goal: RefCell<Option<keeper::Position>>,
+    last_goal: RefCell<Option<confirmer::Position>>,
     pools: RefCell<BTreeMap<BackendAddr, Rc<Pool<Conn>>>>,
 }
 
@@ -176,9 +176,9 @@ pub(crate) fn hold(worker: &Rc<Worker>, server: &BackendAddr, bytes: usize, fini
     let mut gates = worker.servers.gates.by_origin.borrow_mut();
     let origin = (server.clone(), run_id);
     let gate = gates.entry(origin.clone()).or_default();
-    if gate.keepers.get() == gate.busy.get() && gate.has_turn() {
-        gate.keepers.update(|count| count + 1);
-        net::spawn(Keeper::new(Rc::clone(worker), origin, Rc::clone(gate)).run());
+    if gate.confirmers.get() == gate.busy.get() && gate.has_turn() {
+        gate.confirmers.update(|count| count + 1);
+        net::spawn(Confirmer::new(Rc::clone(worker), origin, Rc::clone(gate)).run());
     }
     #[cfg(feature = "sim")]
     if gate.is_full() && crate::sim::SMALL_GATES.get() == Some(crate::sim::SmallGates::Discarding) {

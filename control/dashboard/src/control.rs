@@ -34,7 +34,7 @@ use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinSet;
 use transfer::Replicas;
 
-use self::generations::Standing;
+use self::generations::StoreCheck;
 pub(crate) use self::generations::{ProxyTable, generation_of};
 use self::graces::Graces;
 use self::histories::Histories;
@@ -86,7 +86,7 @@ pub(crate) struct Control {
     /// What the Sentinels have.
     pub(crate) sentinels: Configuration,
 
-    standing: Standing,
+    store_check: StoreCheck,
     /// The time that primaries get for big keys.
     pub(crate) graces: Rc<Graces>,
     has_resigned: Cell<bool>,
@@ -128,7 +128,7 @@ impl Control {
             leaving: RefCell::default(),
             sentinels: Configuration::default(),
 
-            standing: Standing::default(),
+            store_check: StoreCheck::default(),
             graces: Rc::default(),
             has_resigned: Cell::new(false),
             resigned: Notify::new(),
@@ -142,7 +142,9 @@ impl Control {
 
     /// Whether this leader may change servers and proxies.
     pub(crate) fn may_act(&self) -> bool {
-        !self.has_resigned.get() && self.standing.is_current() && !self.standing.is_replaced.get()
+        !self.has_resigned.get()
+            && self.store_check.is_current()
+            && !self.store_check.is_replaced.get()
     }
 
     /// Makes the changes that `plan` returns for the current product.
@@ -216,8 +218,8 @@ impl Control {
     }
 
     /// The number of this leader.
-    pub(crate) fn epoch(&self) -> u64 {
-        self.store.epoch()
+    pub(crate) fn term_number(&self) -> u64 {
+        self.store.term_number()
     }
 
     /// Runs a task until it ends or the term of this leader does.
@@ -272,7 +274,7 @@ impl Control {
     pub(crate) async fn note(&self, event: EventReport) {
         self.events.add(event);
         self.save_document(Document::Events, &self.events.all()).await;
-        if self.standing.is_replaced.get() {
+        if self.store_check.is_replaced.get() {
             self.resign();
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! | module                  | content                                                          |
 //! |-------------------------|------------------------------------------------------------------|
-//! | `members`               | proxies join and leave; backups, restores and recoveries of the product |
+//! | `registry`               | proxies join and leave; backups, restores and recoveries of the product |
 //! | `maintenance`, `groups` | the orders that change the servers of a group                    |
 //! | `roles`, `in_sync`      | repairs roles, and keeps the in-sync sets                        |
 //! | `failover`              | finds primaries that are dead or have lost their data            |
@@ -20,12 +20,12 @@ pub(crate) mod groups;
 pub(crate) mod in_sync;
 pub(crate) mod keys;
 pub(crate) mod maintenance;
-pub(crate) mod members;
 pub(crate) mod migrations;
 pub(crate) mod new_servers;
 pub(crate) mod placement;
 pub(crate) mod planned_groups;
 pub(crate) mod promotions;
+pub(crate) mod registry;
 pub(crate) mod roles;
 pub(crate) mod sentinels;
 
@@ -37,7 +37,7 @@ pub(crate) struct Operations {
     pub(crate) imports: Rc<keys::imports::Imports>,
     pub(crate) backups: Rc<keys::backups::Backups>,
     pub(crate) usage: keys::usage::Usage,
-    pub(crate) members: Rc<members::Members>,
+    pub(crate) registry: Rc<registry::ProxyRegistry>,
     pub(crate) rule_turn: Rc<placement::RuleTurn>,
     pub(crate) records: Rc<placement::records::Records>,
     pub(crate) crowding: Rc<placement::crowding::Crowding>,

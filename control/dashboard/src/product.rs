@@ -62,8 +62,8 @@ pub use batches::{
 pub use durability::Durability;
 pub use failover::{Candidate, RestartLoss, Silence};
 pub(crate) use failover::{
-    Comparison, Heir, Lineage, Loss, Mandate, PrimaryState, Recents, ReplicaState, RoleStep, Scene,
-    Sight, Standing, compare, is_clearly_more,
+    Comparison, Heir, Lineage, Loss, Observation, Policy, PrimaryState, Recents, ReplicaState,
+    RoleStep, Situation, Standing, compare, is_clearly_more,
 };
 pub use fitness::FLAW_KINDS;
 pub use import::plan_import;

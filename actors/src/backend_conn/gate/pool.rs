@@ -1,9 +1,9 @@
-//! The connections of a gate to one server, which its keepers share.
+//! The connections of a gate to one server, which its confirmers share.
 //!
 //! Only the first connection is needed. Further ones let confirmations overlap, so nobody waits for them or fails with them:
 //! a server at `maxclients` still confirms writes.
 //!
-//! Bounds: one more connection is opened only while a keeper waits for its turn, and not within [`PAUSE`] after a failure.
+//! Bounds: one more connection is opened only while a confirmer waits for its turn, and not within [`PAUSE`] after a failure.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -141,15 +141,15 @@ mod tests {
             self.pool.ask(open, question).await
         }
 
-        /// The round trips that four keepers need for 50 questions each.
+        /// The round trips that four confirmers need for 50 questions each.
         async fn round_trips(&self) -> u128 {
             let begun = Instant::now();
-            let keeper = async |_| {
+            let confirmer = async |_| {
                 for _ in 0..50 {
                     self.ask().await.unwrap();
                 }
             };
-            join_all((0..4).map(keeper)).await;
+            join_all((0..4).map(confirmer)).await;
             begun.elapsed().as_millis() / ROUND_TRIP.as_millis()
         }
     }

@@ -15,7 +15,7 @@ use routing::durability::Sighting;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::keeper::{has_refusals, identify};
+use super::confirmer::{has_refusals, identify};
 use crate::worker::Shared;
 
 const PERIOD: Duration = Duration::from_secs(1);

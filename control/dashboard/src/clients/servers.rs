@@ -39,7 +39,7 @@ pub use crate::product::ServerInfo;
 use crate::product::growth::Growth;
 use crate::product::profile::{CERTIFICATE_FIELD, CLOCK_FIELD};
 use crate::product::{
-    MODULES_FIELD, ROLE_REFUSAL_FIELD, Recents, SCHEME_FIELD, ServerState, Sight, followed,
+    MODULES_FIELD, Observation, ROLE_REFUSAL_FIELD, Recents, SCHEME_FIELD, ServerState, followed,
 };
 use crate::settings::Logins;
 
@@ -105,11 +105,11 @@ impl LastAnswer {
     }
 
     /// What the rules see of it.
-    pub(crate) fn sight(&self) -> Sight<'_> {
+    pub(crate) fn observation(&self) -> Observation<'_> {
         match &self.state {
-            None => Sight::Silent(self.silent_for(self.observed.seen)),
-            Some(_) if self.observed.seen.elapsed() > ANSWER_AGE_MAX => Sight::Unasked,
-            Some(state) => Sight::Answer(state),
+            None => Observation::Silent(self.silent_for(self.observed.seen)),
+            Some(_) if self.observed.seen.elapsed() > ANSWER_AGE_MAX => Observation::Unasked,
+            Some(state) => Observation::Answer(state),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Reads and writes a product in the coordinator.
 //!
-//! Every write is a transaction that also checks the epoch of the leader (`election.rs`) and the versions of
+//! Every write is a transaction that also checks the term of the leader (`election.rs`) and the versions of
 //! the nodes that were read. So a leader that was replaced cannot write, and neither can one whose copy of the
 //! product is out of date, because another program has changed a node.
 //!
@@ -109,9 +109,9 @@ impl Document {
     }
 }
 
-/// The epoch of a leader: a node that every new leader changes.
+/// The node that every new leader changes when its term begins. Stored files and the API call its number `epoch`.
 #[derive(Clone, Debug)]
-pub(crate) struct Epoch {
+pub(crate) struct TermNode {
     pub(crate) path: NodePath,
     pub(crate) version: Version,
     /// Greater than that of every earlier leader.
@@ -122,7 +122,7 @@ pub(crate) struct Epoch {
 pub(crate) struct Store {
     coordinator: Arc<dyn Coordinator>,
     paths: Paths,
-    epoch: Epoch,
+    term: TermNode,
     /// The maximum number of nodes in a transaction.
     changes_max: usize,
     /// The versions of all known nodes.
@@ -140,14 +140,14 @@ impl Store {
     pub(crate) fn new(
         coordinator: Arc<dyn Coordinator>,
         paths: Paths,
-        epoch: Epoch,
+        term: TermNode,
         changes_max: usize,
     ) -> Self {
         let (versions, generations) = (RefCell::default(), RefCell::default());
         Self {
             coordinator,
             paths,
-            epoch,
+            term,
             changes_max,
             versions,
             generations,
@@ -163,8 +163,8 @@ impl Store {
     }
 
     /// The number of the leader.
-    pub(crate) fn epoch(&self) -> u64 {
-        self.epoch.number
+    pub(crate) fn term_number(&self) -> u64 {
+        self.term.number
     }
 
     /// Whether the session with the coordinator is connected.
@@ -179,7 +179,7 @@ impl Store {
 
     /// Fails if the next change would fail for lack of space.
     pub(crate) async fn check_space(&self) -> Result<(), CoordinatorError> {
-        self.coordinator.check_space(&self.epoch.path).await
+        self.coordinator.check_space(&self.term.path).await
     }
 
     /// The node below which a proxy creates its lease.
@@ -203,14 +203,14 @@ impl Store {
         if self.coordinator.read(&lease).await?.is_none_or(|node| node.data == data) {
             return Ok(false);
         }
-        let Epoch { path, version, .. } = self.epoch.clone();
+        let TermNode { path, version, .. } = self.term.clone();
         let set = NodeChange::Set { path: lease, data: data.to_vec(), version: None };
         self.coordinator.multi(&[NodeChange::Check { path, version }, set]).await.map(|_| true)
     }
 
     /// Ends this permission. Fails while the proxy has a lease.
     pub(crate) async fn revoke_lease(&self, token: &str) -> Result<(), CoordinatorError> {
-        let Epoch { path, version, .. } = self.epoch.clone();
+        let TermNode { path, version, .. } = self.term.clone();
         let check = NodeChange::Check { path, version };
         let delete = NodeChange::Delete { path: self.lease(token)?, version: None };
         self.coordinator.multi(&[check, delete]).await.map(drop)
@@ -267,7 +267,7 @@ impl Store {
         documents: &[NewDocument],
     ) -> Result<(), CoordinatorError> {
         if changes.is_empty() {
-            // Still checks the epoch.
+            // Still checks the term.
             return self.write_nodes(Vec::new()).await;
         }
         self.supersede(changes, &[], documents).await
@@ -281,7 +281,7 @@ impl Store {
         documents: &[NewDocument],
     ) -> Result<(), CoordinatorError> {
         let mut generations = self.generations();
-        generations.count(self.epoch.number, accepted);
+        generations.count(self.term.number, accepted);
         let encoded = serde_json::to_vec(&generations).unwrap_or_default();
         let documents = documents.iter().cloned().chain([(Document::Generations, Some(encoded))]);
         let nodes = changes.iter().map(|change| self.encode(change));
@@ -303,7 +303,7 @@ impl Store {
         nodes: Vec<(NodePath, Option<Vec<u8>>)>,
     ) -> Result<(), CoordinatorError> {
         let known = |path: &NodePath| self.versions.borrow().get(path).copied();
-        let Epoch { path, version, .. } = self.epoch.clone();
+        let TermNode { path, version, .. } = self.term.clone();
         let mut writes = vec![NodeChange::Check { path, version }];
         for (path, data) in &nodes {
             let path = path.clone();

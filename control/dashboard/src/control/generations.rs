@@ -110,7 +110,7 @@ impl ProxyTable {
 
 /// Whether the store is outdated.
 #[derive(Default)]
-pub(super) struct Standing {
+pub(super) struct StoreCheck {
     /// The proxies whose generation the store has not had, by token.
     newer: RefCell<BTreeMap<String, ProxyTable>>,
     /// Whether the tasks that change servers and proxies have started.
@@ -119,7 +119,7 @@ pub(super) struct Standing {
     pub(super) is_replaced: Cell<bool>,
 }
 
-impl Standing {
+impl StoreCheck {
     pub(super) fn is_current(&self) -> bool {
         self.newer.borrow().is_empty()
     }
@@ -143,15 +143,15 @@ impl Control {
             self.store.load_optional(Document::NewerProxies).await?;
         let generations = self.store.generations();
         newer.retain(|_, table| !generations.includes(table.generation));
-        self.standing.newer.replace(newer);
+        self.store_check.newer.replace(newer);
         let (proxies, seen) = (self.all_proxies(), Instant::now());
         for (proxy, stats) in self.answering(proxies, SURVEY_TIMEOUT).await {
-            // The result is in `standing`.
+            // The result is in `store_check`.
             let _ = self.meet(&proxy, &stats).await;
             // A proxy may reach a server whose silence this leader has inherited.
             observer.note_proxy(&proxy.token, Observed { answer: Ok(stats), at: now(), seen });
         }
-        self.standing.is_acting.set(self.may_act());
+        self.store_check.is_acting.set(self.may_act());
         Ok(())
     }
 
@@ -172,7 +172,7 @@ impl Control {
     pub(crate) async fn meet(&self, proxy: &Proxy, stats: &Stats) -> Result<()> {
         let generation = generation_of(stats);
         let is_noted = {
-            let newer = self.standing.newer.borrow();
+            let newer = self.store_check.newer.borrow();
             let noted = newer.get(&proxy.token).filter(|table| !table.slots.is_empty());
             noted.is_some_and(|table| table.generation == generation) || newer.len() >= NEWER_MAX
         };
@@ -208,9 +208,9 @@ impl Control {
     async fn note_newer(&self, table: ProxyTable) {
         warn!(self.log, "this dashboard is outdated and changes nothing: a proxy has newer slots";
             "proxy" => &table.proxy.admin_addr);
-        self.standing.newer.borrow_mut().insert(table.proxy.token.clone(), table);
+        self.store_check.newer.borrow_mut().insert(table.proxy.token.clone(), table);
         let _turn = self.turn.lock().await;
-        let mut stored = self.standing.newer.borrow().clone();
+        let mut stored = self.store_check.newer.borrow().clone();
         let best = ProxyTable::best(stored.values()).map(|table| table.proxy.token.clone());
         let others = stored.iter_mut().filter(|(token, _)| Some(*token) != best.as_ref());
         for (_, table) in others {
@@ -220,7 +220,7 @@ impl Control {
         }
         let stored = serde_json::to_vec(&stored).unwrap_or_default();
         let saved = self.store.save_document(Document::NewerProxies, stored);
-        if self.write_or_resign(saved).await.is_ok() && self.standing.is_acting.get() {
+        if self.write_or_resign(saved).await.is_ok() && self.store_check.is_acting.get() {
             // Ends migrations and all other steps that have begun.
             self.resign();
         }
@@ -255,8 +255,8 @@ impl Control {
             false
         });
         let is_later = !accepted.iter().all(|it| self.store.generations().includes(*it));
-        let is_current = self.standing.is_current() && !is_later;
-        if self.standing.is_current() {
+        let is_current = self.store_check.is_current() && !is_later;
+        if self.store_check.is_current() {
             self.admit(Operation::Restore { is_later })?;
         }
         // An import that an outdated store remembers may have ended. It must not delete the keys again.
@@ -292,21 +292,24 @@ impl Control {
             obsolete.extend(groups.filter(is_outdated).map(Document::History));
         });
         let mut generations = self.store.generations();
-        generations.count(self.epoch(), accepted);
+        generations.count(self.term_number(), accepted);
         if !self.newer_proxies().iter().all(|table| generations.includes(table.generation)) {
             return Err(Refusal::new("another proxy has reported its slots: try again").into());
         }
         let obsolete = Vec::from_iter(obsolete.into_iter().map(|name| (name, None)));
         self.write_or_resign(self.store.supersede(&changes, accepted, &obsolete)).await?;
-        self.standing.is_replaced.set(true);
-        self.standing.newer.borrow_mut().retain(|_, table| !generations.includes(table.generation));
+        self.store_check.is_replaced.set(true);
+        self.store_check
+            .newer
+            .borrow_mut()
+            .retain(|_, table| !generations.includes(table.generation));
         self.apply(&changes);
         Ok(())
     }
 
     /// The proxies whose generation the store has not had.
     pub(crate) fn newer_proxies(&self) -> Vec<ProxyTable> {
-        self.standing.newer.borrow().values().cloned().collect()
+        self.store_check.newer.borrow().values().cloned().collect()
     }
 
     /// Fails unless this leader may change the product (INVARIANT G-2).
@@ -316,7 +319,7 @@ impl Control {
                 Err(Refusal::new(format!("{text}; `keyway admin recover` takes their state"))
                     .into())
             }
-            None if self.standing.is_replaced.get() => Err(DashboardError::NoLeader),
+            None if self.store_check.is_replaced.get() => Err(DashboardError::NoLeader),
             None => Ok(()),
         }
     }
@@ -333,7 +336,7 @@ impl Control {
     }
 
     fn outdated_text(&self) -> Option<String> {
-        let newer = self.standing.newer.borrow();
+        let newer = self.store_check.newer.borrow();
         let first = &newer.values().next()?.proxy.admin_addr;
         let others = match newer.len() - 1 {
             0 => String::new(),

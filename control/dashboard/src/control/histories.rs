@@ -18,7 +18,9 @@ use crate::clients::store::Document;
 use crate::control::Control;
 use crate::error::{DashboardError, Result};
 use crate::events::now;
-use crate::product::{Comparison, Lineage, Mandate, PARKED, Product, Scene, Sight, compare};
+use crate::product::{
+    Comparison, Lineage, Observation, PARKED, Policy, Product, Situation, compare,
+};
 
 /// A run id that no process has.
 const NO_PROCESS: &str = "none";
@@ -57,10 +59,10 @@ pub(crate) async fn load(control: &Control) -> Result<(), CoordinatorError> {
     Ok(())
 }
 
-/// Compares the groups for which `mandate` returns one.
+/// Compares the groups for which `policy` returns one.
 pub(crate) fn compare_groups(
     control: &Control,
-    mandate: impl Fn(&Group) -> Option<Mandate>,
+    policy: impl Fn(&Group) -> Option<Policy>,
 ) -> BTreeMap<u16, Comparison> {
     let (last, recents) = (control.servers.last(), control.servers.recents());
     let lineages = control.histories.lineages.borrow();
@@ -80,30 +82,32 @@ pub(crate) fn compare_groups(
         };
         let migrating = migrating_groups(product);
         let compared = |group: &Group| {
-            let scene = Scene {
+            let situation = Situation {
                 members: product.durability().members(group.id),
                 group,
-                sight: &|addr| last.get(addr).map_or(Sight::Unasked, LastAnswer::sight),
+                observation: &|addr| {
+                    last.get(addr).map_or(Observation::Unasked, LastAnswer::observation)
+                },
                 recents: &recents,
                 twin: &twin,
                 maintained: &maintained,
                 is_migrating: migrating.contains(&group.id),
                 is_guarded: is_guarded(control, product),
                 is_strict: product.durability().mode == DurabilityMode::Strict,
-                mandate: &mandate(group)?,
+                policy: &policy(group)?,
                 now: now(),
             };
             let unknown = Lineage::unknown(group.id);
-            Some((group.id, compare(&scene, lineages.get(&group.id).unwrap_or(&unknown))?))
+            Some((group.id, compare(&situation, lineages.get(&group.id).unwrap_or(&unknown))?))
         };
         product.groups().filter_map(compared).collect()
     })
 }
 
 impl Control {
-    /// Compares one group, without a mandate to change it. `None`: it has no server.
+    /// Compares one group, without a policy to change it. `None`: it has no server.
     pub(crate) fn comparison(&self, id: u16) -> Option<Comparison> {
-        compare_groups(self, |group| (group.id == id).then(Mandate::default)).remove(&id)
+        compare_groups(self, |group| (group.id == id).then(Policy::default)).remove(&id)
     }
 }
 

@@ -118,10 +118,12 @@ pub(crate) async fn begin(
 ) -> Result<()> {
     discard(control, group).await?;
     let lineage = control.histories.of(group);
-    let extent =
-        lineage.extent(replica).filter(|_| !lineage.has_refused(addr)).map(|extent| extent.offset);
+    let coverage = lineage
+        .coverage(replica)
+        .filter(|_| !lineage.has_refused(addr))
+        .map(|coverage| coverage.offset);
     // Otherwise, its offset says nothing about the group's data.
-    let known = extent.or_else(|| replica.history.is_none().then_some(replica.offset));
+    let known = coverage.or_else(|| replica.history.is_none().then_some(replica.offset));
     let loss = known.and_then(|offset| {
         Some(control.servers.recents().of(&lineage.primary, &lineage.run_id)?.loss(offset))
     });
@@ -146,7 +148,7 @@ pub(crate) async fn begin(
         compared.is_some_and(|one| one.has_candidate_restarted && one.complete.contains(addr))
     };
     let is_in_sync = if is_member {
-        extent.is_some() && !lineage.server(addr).lacks_keys
+        coverage.is_some() && !lineage.server(addr).lacks_keys
     } else {
         has_all_on_disk()
     };

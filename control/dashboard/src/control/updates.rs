@@ -104,7 +104,7 @@ impl Control {
         patience: Patience,
         lease_limit: Duration,
     ) -> Result<()> {
-        if !self.standing.is_current() {
+        if !self.store_check.is_current() {
             return self.check_current();
         }
         let update = async |proxy: Proxy| {
@@ -171,7 +171,7 @@ impl Control {
     /// The number of the next update.
     pub(crate) fn next_update(&self) -> (u64, u64) {
         self.updates.sent.update(|sent| sent + 1);
-        (self.epoch(), self.updates.sent.get())
+        (self.term_number(), self.updates.sent.get())
     }
 
     /// Held while a proxy is updated.

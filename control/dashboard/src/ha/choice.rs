@@ -11,7 +11,7 @@ use crate::clients::servers::ServerInfo;
 use crate::control::losses::describe;
 use crate::events::now;
 use crate::product::{
-    Candidate, Comparison, Lineage, Mandate, Recents, Scene, ServerState, Sight, compare,
+    Candidate, Comparison, Lineage, Observation, Policy, Recents, ServerState, Situation, compare,
 };
 
 /// See the module.
@@ -59,11 +59,13 @@ impl Choice {
         states: &BTreeMap<&String, ServerState>,
         dead_for: Option<Duration>,
     ) -> Option<Comparison> {
-        let scene = Scene {
+        let situation = Situation {
             members: None,
             group,
-            sight: &|addr| {
-                states.get(&addr.to_owned()).map_or(Sight::Silent(Duration::MAX), Sight::Answer)
+            observation: &|addr| {
+                states
+                    .get(&addr.to_owned())
+                    .map_or(Observation::Silent(Duration::MAX), Observation::Answer)
             },
             recents: &self.recents.borrow(),
             twin: &|_| None,
@@ -71,11 +73,11 @@ impl Choice {
             is_migrating: false,
             is_guarded: false,
             is_strict: false,
-            mandate: &Mandate { dead_for, ..Mandate::default() },
+            policy: &Policy { dead_for, ..Policy::default() },
             now: now(),
         };
         let known = self.lineages.borrow().get(&group.id).cloned();
-        compare(&scene, &known.unwrap_or_else(|| Lineage::unknown(group.id)))
+        compare(&situation, &known.unwrap_or_else(|| Lineage::unknown(group.id)))
     }
 }
 

@@ -379,11 +379,11 @@ impl State {
                         _ = watch.changed() => {}
                     }
                 }
-                Elected::Leader(epoch) => {
+                Elected::Leader(term_node) => {
                     let mut store = Store::new(
                         Arc::clone(&coordinator),
                         self.paths.clone(),
-                        epoch,
+                        term_node,
                         self.place.changes_max(),
                     );
                     store.is_exclusive = matches!(self.place, Place::Directory(_));

@@ -9,8 +9,8 @@ use self::record::Record;
 use crate::control::Control;
 use crate::control::guard::{self, Consent};
 use crate::error::Result;
-use crate::operations::members;
 use crate::operations::migrations::Migrations;
+use crate::operations::registry;
 use crate::operations::{
     Operations, durability, groups, maintenance, new_servers, placement, planned_groups, roles,
     sentinels,
@@ -47,8 +47,8 @@ async fn execute(
     order: Order,
     consent: Consent,
 ) -> Result<OrderResult> {
-    let Operations { migrations, members, rule_turn, .. } = operations;
-    members::check_order(control, &order)?;
+    let Operations { migrations, registry, rule_turn, .. } = operations;
+    registry::check_order(control, &order)?;
     match order {
         Order::AddSentinels { addrs } => sentinels::add(control, &addrs).await?,
         Order::RemoveSentinel { addr, is_forced } => {
@@ -81,10 +81,10 @@ async fn execute(
         | Order::RemoveProxy { .. }
         | Order::SignOffProxy { .. }
         | Order::Backup => {
-            return members::execute(members, order, consent).await;
+            return registry::execute(registry, order, consent).await;
         }
         Order::Restore { .. } | Order::Recover { .. } => {
-            let result = members::execute(members, order, consent).await?;
+            let result = registry::execute(registry, order, consent).await?;
             migrations.forget_drains().await;
             return Ok(result);
         }

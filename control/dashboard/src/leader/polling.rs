@@ -14,7 +14,7 @@ use crate::clients::observer::{Observer, PERIOD};
 use crate::clients::servers::Observed;
 use crate::control::Control;
 use crate::events::now;
-use crate::operations::members::Members;
+use crate::operations::registry::ProxyRegistry;
 use crate::product::Product;
 
 const COMPARE_ROUNDS: u64 = 5;
@@ -23,7 +23,7 @@ const COMPARE_ROUNDS: u64 = 5;
 pub(super) struct Polling {
     control: Rc<Control>,
     observer: Rc<Observer>,
-    members: Rc<Members>,
+    registry: Rc<ProxyRegistry>,
     /// Questions without an answer yet.
     asked: RefCell<BTreeSet<String>>,
     /// The same for the checks of writes and certificates, which must not delay the next INFO.
@@ -31,9 +31,13 @@ pub(super) struct Polling {
 }
 
 impl Polling {
-    pub(super) fn new(control: Rc<Control>, observer: Rc<Observer>, members: Rc<Members>) -> Self {
+    pub(super) fn new(
+        control: Rc<Control>,
+        observer: Rc<Observer>,
+        registry: Rc<ProxyRegistry>,
+    ) -> Self {
         let (asked, checked) = Default::default();
-        Self { control, observer, members, asked, checked }
+        Self { control, observer, registry, asked, checked }
     }
 
     /// Asks until it is aborted.
@@ -46,7 +50,7 @@ impl Polling {
             let (proxies, servers) = (control.all_proxies(), control.all_servers());
             let is_known = |token: &String| proxies.iter().any(|proxy| proxy.token == *token);
             self.observer.begin_round(is_known);
-            self.members.retain(is_known);
+            self.registry.retain(is_known);
             control.servers.retain(&servers);
 
             for proxy in proxies {
@@ -95,7 +99,7 @@ impl Polling {
         let observed = Observed { answer: answer.clone(), at: now(), seen };
         self.observer.note_proxy(&proxy.token, observed);
         if let Ok(stats) = &answer {
-            self.members.attend(proxy, stats, must_compare).await;
+            self.registry.attend(proxy, stats, must_compare).await;
         }
     }
 }

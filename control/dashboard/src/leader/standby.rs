@@ -53,7 +53,7 @@ struct Watch {
     servers: Rc<Servers>,
     detector: Detector,
     health: Rc<Health>,
-    members: RefCell<Members>,
+    last_known: RefCell<KnownProduct>,
     /// The last parking of each replica: its run id, and that of its primary.
     parked: RefCell<BTreeMap<String, [String; 2]>>,
     log: Logger,
@@ -61,7 +61,7 @@ struct Watch {
 
 /// What was last known of the product.
 #[derive(Default)]
-struct Members {
+struct KnownProduct {
     groups: BTreeMap<u16, (Group, Lineage)>,
     proxies: Vec<Proxy>,
     dashboards: Vec<Dashboard>,
@@ -82,7 +82,7 @@ impl Standby {
             settings: Rc::clone(settings),
             detector: Detector::new(Rc::clone(&servers), Rc::new(proxies)),
             servers,
-            members: RefCell::default(),
+            last_known: RefCell::default(),
             health: Rc::new(Health::new(place)),
             parked: RefCell::default(),
             log: log.clone(),
@@ -106,7 +106,7 @@ impl Standby {
         control.servers.inherit(&self.watch.servers);
         self.watch.servers.retain(&[]);
         let (servers, proxies) = (Rc::clone(&control.servers), Rc::clone(&control.proxies));
-        let dashboards = self.watch.members.borrow().dashboards.clone();
+        let dashboards = self.watch.last_known.borrow().dashboards.clone();
         #[cfg(feature = "sim")]
         if crate::sim::has_defect(crate::sim::Defect::ForgottenSilence) {
             return (Detector::new(servers, proxies), dashboards);
@@ -118,10 +118,10 @@ impl Standby {
     pub(crate) fn resume(&self, control: &Control) {
         self.watch.servers.inherit(&control.servers);
         let known = |group: &Group| (group.id, (group.clone(), control.histories.of(group.id)));
-        let mut members = self.watch.members.borrow_mut();
+        let mut last_known = self.watch.last_known.borrow_mut();
         control.read(|product| {
-            members.groups = product.groups().map(known).collect();
-            members.proxies = product.proxies().into_iter().cloned().collect();
+            last_known.groups = product.groups().map(known).collect();
+            last_known.proxies = product.proxies().into_iter().cloned().collect();
         });
         self.spawn_tasks();
     }
@@ -143,9 +143,9 @@ impl Watch {
     async fn follow_members(self: Rc<Self>) {
         loop {
             // After an error, the last ones remain.
-            if let Ok(members) = self.read_members().await {
-                self.health.note_dashboards(&members.dashboards);
-                self.members.replace(members);
+            if let Ok(last_known) = self.read_product().await {
+                self.health.note_dashboards(&last_known.dashboards);
+                self.last_known.replace(last_known);
             }
             sleep(MEMBERS_PERIOD).await;
         }
@@ -154,7 +154,7 @@ impl Watch {
     async fn follow_groups(self: Rc<Self>) {
         let (mut requests, asked) = (JoinSet::new(), Rc::new(RefCell::new(BTreeSet::new())));
         loop {
-            let groups = self.members.borrow().groups.clone();
+            let groups = self.last_known.borrow().groups.clone();
             let servers = groups.values().flat_map(|(group, _)| &group.servers);
             let addrs = Vec::from_iter(servers.map(|server| server.addr.clone()));
             self.servers.retain(&addrs);
@@ -192,13 +192,13 @@ impl Watch {
             .ok_or(CoordinatorError::SessionOver)
     }
 
-    async fn read_members(&self) -> Result<Members, CoordinatorError> {
+    async fn read_product(&self) -> Result<KnownProduct, CoordinatorError> {
         let (session, mut groups) = (self.session()?, BTreeMap::new());
         for group in read_all::<Group>(&*session, &self.paths.groups()).await? {
             let lineage = self.read_lineage(group.id).await?;
             groups.insert(group.id, (group, lineage));
         }
-        Ok(Members {
+        Ok(KnownProduct {
             groups,
             proxies: read_all(&*session, &self.paths.proxies()).await?,
             dashboards: read_dashboards(&*session, &self.paths).await?,
@@ -215,7 +215,7 @@ impl Watch {
     async fn detect(self: Rc<Self>) {
         loop {
             let (primaries, observers) = {
-                let Members { groups, proxies, dashboards } = &*self.members.borrow();
+                let KnownProduct { groups, proxies, dashboards } = &*self.last_known.borrow();
                 let primaries = groups.values().filter_map(|(group, _)| group.servers.first());
                 (
                     Vec::from_iter(primaries.map(|server| server.addr.clone())),

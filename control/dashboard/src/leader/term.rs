@@ -26,9 +26,9 @@ use crate::operations::failover::Failover;
 use crate::operations::keys::backups::Backups;
 use crate::operations::keys::imports::Imports;
 use crate::operations::keys::usage::Usage;
-use crate::operations::members::panels::follow_dashboards;
-use crate::operations::members::{self, Members, expectations};
 use crate::operations::migrations::Migrations;
+use crate::operations::registry::panels::follow_dashboards;
+use crate::operations::registry::{self, ProxyRegistry, expectations};
 use crate::operations::roles::{Roles, min_replicas};
 use crate::operations::{Operations, in_sync, maintenance, placement, promotions, sentinels};
 use crate::order::{Order, OrderResult};
@@ -88,10 +88,10 @@ impl Leader {
         histories::load(&control).await?;
         let shared = || Rc::clone(&control);
         let observer = Rc::<Observer>::default();
-        let members = Members::begin(shared(), &observer).await?;
+        let registry = ProxyRegistry::begin(shared(), &observer).await?;
         let failover =
             Rc::new(Failover::new(shared(), standby.pause(&control), Rc::clone(&observer)));
-        let polling = Rc::new(Polling::new(shared(), Rc::clone(&observer), Rc::clone(&members)));
+        let polling = Rc::new(Polling::new(shared(), Rc::clone(&observer), Rc::clone(&registry)));
         let leader = Rc::new(Self {
             control: shared(),
             operations: Operations {
@@ -99,7 +99,7 @@ impl Leader {
                 imports: Rc::new(Imports::restore(shared(), import)),
                 backups: Rc::new(Backups::restore(shared(), backup, backup_status)),
                 usage: Usage::new(shared(), Rc::clone(&observer)),
-                members,
+                registry,
                 rule_turn: Rc::default(),
                 records: Rc::default(),
                 crowding: Rc::default(),
@@ -181,7 +181,7 @@ impl Leader {
             problems::of_groups(control, &self.roles, &self.failover, all, silent, last)
         });
         problems
-            .extend(self.observer.read(|last| members::problems(&self.operations.members, last)));
+            .extend(self.observer.read(|last| registry::problems(&self.operations.registry, last)));
         problems.extend(in_sync::problems(control, all));
         problems.extend(self.health.problems(control));
         problems.extend(problems::of_documents(control));
@@ -234,7 +234,7 @@ impl Leader {
             requests: self.control.events.counts(),
             missing_leases: self.control.leases.missing(),
             dashboards: self.health.dashboards(),
-            epoch: self.control.epoch(),
+            epoch: self.control.term_number(),
             silent_primaries,
             maintained: self.control.maintained.borrow().keys().cloned().collect(),
             import: self.operations.imports.shown(),

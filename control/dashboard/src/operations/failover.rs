@@ -8,7 +8,7 @@
 //!
 //! Invariants:
 //! F-4 a failover begins only while the session of this leader is connected, and its first step is a write that checks
-//!     the epoch. So a leader without contact changes nothing.
+//!     the term. So a leader without contact changes nothing.
 //! F-5 a group has one promotion at a time. At most one dead primary is replaced per `failover_pause`, or
 //!     three with durable writes.
 
@@ -39,7 +39,7 @@ use crate::operations::promotions::{self, Promoted};
 use crate::operations::sentinels;
 use crate::product::failover::obstacle::Circumstances;
 use crate::product::{
-    Cause, Comparison, Mandate, PrimaryState, Product, ReplicaState, Silence, check_migrations,
+    Cause, Comparison, Policy, PrimaryState, Product, ReplicaState, Silence, check_migrations,
 };
 
 /// How often the list of dashboards is read.
@@ -111,7 +111,7 @@ impl Failover {
     pub(crate) fn compare(&self, only: Option<u16>) -> BTreeMap<u16, Comparison> {
         let is_wanted = |group: &Group| only.is_none_or(|id| id == group.id);
         let mut all = histories::compare_groups(&self.control, |group| {
-            is_wanted(group).then(|| self.mandate(group, false))
+            is_wanted(group).then(|| self.policy(group, false))
         });
         let lost: BTreeSet<u16> = all
             .iter()
@@ -120,7 +120,7 @@ impl Failover {
             .collect();
         if !lost.is_empty() {
             all.extend(histories::compare_groups(&self.control, |group| {
-                lost.contains(&group.id).then(|| self.mandate(group, true))
+                lost.contains(&group.id).then(|| self.policy(group, true))
             }));
         }
         all
@@ -274,7 +274,7 @@ impl Failover {
     }
 
     /// Obstacles take time to find, so they are only there if the primary is dead, or `has_obstacles`.
-    fn mandate(&self, group: &Group, has_obstacles: bool) -> Mandate {
+    fn policy(&self, group: &Group, has_obstacles: bool) -> Policy {
         let control = &self.control;
         let addr = group.servers.first().map_or("", |server| &server.addr);
         let dead_for = self.dead_for(addr).or_else(|| loading_for(control, group.id, addr));
@@ -282,16 +282,16 @@ impl Failover {
             && sentinels::responsible(control).is_none();
         let end = self.end_of_primary(group);
         let is_refusing = end.is_some();
-        let mut mandate = Mandate { repairs_roles, dead_for, is_refusing, ..Mandate::default() };
-        mandate.may_be_full = control.servers.last().get(addr).is_some_and(LastAnswer::may_be_full);
+        let mut policy = Policy { repairs_roles, dead_for, is_refusing, ..Policy::default() };
+        policy.may_be_full = control.servers.last().get(addr).is_some_and(LastAnswer::may_be_full);
         if has_obstacles || dead_for.is_some() || is_refusing {
             let observers = self.detector.silence(addr).as_ref().map(Silence::observers);
             let observers = end.map(|end| end.observers).or(observers);
             let circumstances = self.circumstances(group.id, observers);
-            mandate.obstacle_if_lost = circumstances.obstacle_if_lost();
-            mandate.obstacle_if_dead = circumstances.obstacle_if_dead();
+            policy.obstacle_if_lost = circumstances.obstacle_if_lost();
+            policy.obstacle_if_dead = circumstances.obstacle_if_dead();
         }
-        mandate
+        policy
     }
 
     /// What may prevent the failover of a group. `observers` is the number of those that watch its primary, if it is known.

@@ -36,7 +36,7 @@ use crate::operations::failover::ends::Ends;
 use crate::problem::Problem;
 use crate::product::durability::InSyncSet;
 use crate::product::failover::in_sync::Marks;
-use crate::product::{Comparison, Mandate, PrimaryState, ProductChange, is_promoting};
+use crate::product::{Comparison, Policy, PrimaryState, ProductChange, is_promoting};
 
 const PERIOD: Duration = Duration::from_millis(200);
 
@@ -127,7 +127,7 @@ fn due_changes(
         let is_due = compared.primary == PrimaryState::Serving || primary.seen > *since;
         is_due.then_some(SetChange { compared, old, new })
     };
-    histories::compare_groups(control, |_| Some(Mandate::default()))
+    histories::compare_groups(control, |_| Some(Policy::default()))
         .into_iter()
         .filter_map(change)
         .collect()

@@ -10,7 +10,7 @@
 //!
 //! | file                        | question                                                |
 //! |-----------------------------|---------------------------------------------------------|
-//! | `scene.rs`, `comparison.rs` | what goes into a comparison, and what comes out?        |
+//! | `situation.rs`, `comparison.rs` | what goes into a comparison, and what comes out?        |
 //! | `lineage.rs`, `recent.rs`   | what is stored about a group, and what is only in memory? |
 //! | `silence.rs`                | is a primary dead?                                      |
 //! | `observe.rs`                | what has changed since the lineage was stored?          |
@@ -31,8 +31,8 @@ mod observe;
 pub(crate) mod obstacle;
 mod order;
 mod recent;
-mod scene;
 mod silence;
+mod situation;
 
 use std::time::Duration;
 
@@ -45,15 +45,15 @@ pub use self::lineage::RestartLoss;
 pub(crate) use self::lineage::{Heir, Lineage, Standing, is_clearly_more};
 pub(crate) use self::order::Permit;
 pub(crate) use self::recent::{Loss, Recents};
-pub(crate) use self::scene::{Mandate, Scene, Sight};
 pub use self::silence::Silence;
+pub(crate) use self::situation::{Observation, Policy, Situation};
 
 /// For how long a restarted server waits for a silent one, if it can serve without it.
 const RETURN_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Compares a group with what its servers report. `None`: it has no server.
-pub(crate) fn compare<'a>(scene: &'a Scene<'a>, stored: &Lineage) -> Option<Comparison> {
-    observe::observe(scene, stored).map(decide::decide)
+pub(crate) fn compare<'a>(situation: &'a Situation<'a>, stored: &Lineage) -> Option<Comparison> {
+    observe::observe(situation, stored).map(decide::decide)
 }
 
 /// Whether proxies may read from a server, and migrations wait for it.

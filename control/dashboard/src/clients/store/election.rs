@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! /codis3/PRODUCT/topom    the leader's address; belongs to its session
-//! /codis3/PRODUCT/keyway   the epoch: a number that increases with every new leader
+//! /codis3/PRODUCT/keyway   the term: a number that increases with every new leader
 //! /codis3/PRODUCT/dashboards/NUMBER   every running dashboard; belongs to its session
 //! ```
 //!
@@ -10,7 +10,7 @@
 //! a persistent node whose dashboard does not answer is replaced. Every write of a leader checks the second
 //! node, so a leader whose session has ended without its notice cannot write any more.
 //!
-//! Invariants: D-5 at most one dashboard can write in an epoch, and no earlier one.
+//! Invariants: D-5 at most one dashboard can write in a term, and no earlier one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use coordinator::{
 use slog::{Logger, info, warn};
 use tokio::time::sleep;
 
-use super::Epoch;
+use super::TermNode;
 use crate::events::now_ms;
 
 /// How often a codis-dashboard is asked before its node is replaced, and the pause between.
@@ -37,7 +37,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The result of an election.
 pub(crate) enum Elected {
     /// This dashboard is the leader.
-    Leader(Epoch),
+    Leader(TermNode),
     /// Another one is. The watch fires when its node changes.
     Follower(Box<Dashboard>, Watch),
 }
@@ -91,12 +91,12 @@ pub(crate) async fn elect(
             lifetime: Lifetime::Session,
             permissions: Permissions::File,
         });
-        let (epoch, change) = next_epoch(coordinator, &path).await?;
+        let (term, change) = next_term(coordinator, &path).await?;
         changes.push(change);
         match coordinator.multi(&changes).await {
             Ok(_) => {
-                info!(log, "this dashboard is the leader"; "epoch" => epoch.number);
-                return Ok(Elected::Leader(epoch));
+                info!(log, "this dashboard is the leader"; "epoch" => term.number);
+                return Ok(Elected::Leader(term));
             }
             // Another dashboard was faster.
             Err(
@@ -116,11 +116,11 @@ fn is_same_process(one: &Dashboard, other: &Dashboard) -> bool {
         && one.start_time == other.start_time
 }
 
-/// The epoch of a new leader, and the change that begins it.
-async fn next_epoch(
+/// The term of a new leader, and the change that begins it.
+async fn next_term(
     coordinator: &Arc<dyn Coordinator>,
     leader: &NodePath,
-) -> Result<(Epoch, Change), CoordinatorError> {
+) -> Result<(TermNode, Change), CoordinatorError> {
     let path = leader.parent().unwrap_or_else(NodePath::root).child("keyway")?;
     let old = coordinator.read(&path).await?;
     let last = old.as_ref().and_then(|node| std::str::from_utf8(&node.data).ok()?.parse().ok());
@@ -137,7 +137,7 @@ async fn next_epoch(
             (Version(0), Change::Create { path: path.clone(), data, lifetime, permissions })
         }
     };
-    Ok((Epoch { path, version, number }, change))
+    Ok((TermNode { path, version, number }, change))
 }
 
 fn unix_time_ms() -> u64 {

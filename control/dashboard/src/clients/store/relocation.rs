@@ -16,7 +16,7 @@ use thiserror::Error;
 
 use super::election::{Elected, elect};
 use super::place::Place;
-use super::{Document, Epoch, Store};
+use super::{Document, Store, TermNode};
 use crate::product::{Product, ProductChange};
 
 /// Why a product cannot be read or moved.
@@ -95,12 +95,12 @@ impl Relocation {
 
     /// A store that cannot write before [`Store::lead`].
     async fn open(&self, place: &Place) -> Result<Store, CoordinatorError> {
-        let epoch =
-            Epoch { path: NodePath::root().child("no-epoch")?, version: Version(0), number: 0 };
+        let term =
+            TermNode { path: NodePath::root().child("no-epoch")?, version: Version(0), number: 0 };
         Ok(Store::new(
             place.connect(Timeouts::default()).await?,
             Paths::new(&self.product_name)?,
-            epoch,
+            term,
             place.changes_max(),
         ))
     }
@@ -137,8 +137,8 @@ impl Relocation {
 impl Store {
     async fn lead(&mut self, own: &Dashboard, log: &Logger) -> Result<Product, RelocationError> {
         let http = HttpClient::new(Timeouts::default().connect);
-        self.epoch = match elect(&self.coordinator, &self.paths, own, &http, log).await? {
-            Elected::Leader(epoch) => epoch,
+        self.term = match elect(&self.coordinator, &self.paths, own, &http, log).await? {
+            Elected::Leader(term) => term,
             Elected::Follower(other, _) => {
                 return Err(RelocationError::Refused(format!(
                     "the product cannot move while the dashboard {} leads: stop it",

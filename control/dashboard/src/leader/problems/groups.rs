@@ -17,7 +17,7 @@ use crate::operations::roles::Roles;
 use crate::order::Order;
 use crate::problem::{Problem, Remedy};
 use crate::product::fitness::{Demands, Role, Server, flaws};
-use crate::product::{Comparison, PARKED, PrimaryState, ServerState, Sight, slot_set};
+use crate::product::{Comparison, Observation, PARKED, PrimaryState, ServerState, slot_set};
 
 /// For how long a loss is a problem. Afterwards, the event log and the metrics have it.
 const LOSS_SECONDS: u64 = 3600;
@@ -108,13 +108,13 @@ impl GroupFacts<'_> {
 
     /// Whether a server has been silent, or without a connection to its primary, for more than [`PATIENCE`].
     fn has_failed_long(&self, addr: &str) -> bool {
-        match self.last.get(addr).map(LastAnswer::sight) {
-            Some(Sight::Silent(time)) => time > PATIENCE,
-            Some(Sight::Answer(state)) => {
+        match self.last.get(addr).map(LastAnswer::observation) {
+            Some(Observation::Silent(time)) => time > PATIENCE,
+            Some(Observation::Answer(state)) => {
                 state.link.as_ref().and_then(|link| link.down_for).unwrap_or(state.uptime)
                     > PATIENCE
             }
-            Some(Sight::Unasked) | None => false,
+            Some(Observation::Unasked) | None => false,
         }
     }
 
@@ -230,13 +230,13 @@ impl GroupFacts<'_> {
             .map(|(addr, _)| addr.as_str())
             .filter(|addr| self.state(addr).is_some());
         answering.max_by_key(|addr| {
-            let extent = self
+            let coverage = self
                 .compared
-                .extents
+                .coverages
                 .get(*addr)
                 .filter(|_| !self.compared.lineage.is_incomplete(addr));
             let is_member = self.compared.members.contains(*addr) && self.keys(addr) > 0;
-            (is_member, extent.map(|extent| extent.offset), self.keys(addr))
+            (is_member, coverage.map(|coverage| coverage.offset), self.keys(addr))
         })
     }
 
@@ -255,7 +255,7 @@ impl GroupFacts<'_> {
         if let Some(best) = self.successor() {
             if self.state(self.addr()).is_none() {
                 // Without the history of the group, it may have just moved from another one.
-                let doubt = if self.compared.extents.contains_key(best) {
+                let doubt = if self.compared.coverages.contains_key(best) {
                     "may lack writes"
                 } else {
                     "they may be old, or those of another group"

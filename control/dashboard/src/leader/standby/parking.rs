@@ -19,7 +19,7 @@ use crate::clients::servers::{LastAnswer, NewRole};
 use crate::clients::store::Document;
 use crate::events::now;
 use crate::product::{
-    Comparison, Durability, Lineage, Mandate, RoleStep, Scene, ServerState, Sight, compare,
+    Comparison, Durability, Lineage, Observation, Policy, RoleStep, ServerState, Situation, compare,
 };
 
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -107,10 +107,12 @@ impl Watch {
         members: Option<RunIds>,
     ) -> Option<Comparison> {
         let last = self.servers.last();
-        let scene = Scene {
+        let situation = Situation {
             members,
             group,
-            sight: &|addr| last.get(addr).map_or(Sight::Unasked, LastAnswer::sight),
+            observation: &|addr| {
+                last.get(addr).map_or(Observation::Unasked, LastAnswer::observation)
+            },
             recents: &self.servers.recents(),
             twin: &|_| None,
             maintained: &BTreeSet::new(),
@@ -119,9 +121,9 @@ impl Watch {
             is_guarded: false,
             // Replicas are parked in either mode.
             is_strict: false,
-            mandate: &Mandate::default(),
+            policy: &Policy::default(),
             now: now(),
         };
-        compare(&scene, lineage)
+        compare(&situation, lineage)
     }
 }

@@ -67,7 +67,7 @@ impl Sources<'_> {
             self.control.servers.last().get(primary_addr).map(|last| last.observed.seen);
         ReplicaView {
             server,
-            sight: answer.sight(),
+            observation: answer.observation(),
             own: progress(answer),
             witnessed: self.witnesses.latest(addr),
             reach: self.witnesses.reach(primary_addr, addr),

@@ -413,7 +413,7 @@ impl Imports {
                 "another `verify` or `finish` runs".to_owned()
             }
             (ImportPhase::Following, _) if !report.is_cut => {
-                let id = format!("{}-{}", control.epoch(), control.next_update().1);
+                let id = format!("{}-{}", control.term_number(), control.next_update().1);
                 self.wishes.send_modify(|it| it.task = Some((task, id.clone())));
                 return Ok(id);
             }
@@ -512,7 +512,7 @@ async fn set_access(control: &Control, access: ClientAccess) -> Result<()> {
     control.send_settings().await
 }
 
-/// Returns when no client uses keys any more. The write to the store also checks the epoch.
+/// Returns when no client uses keys any more. The write to the store also checks the term.
 async fn close(control: &Control, layout: &KeyLayout) -> Result<()> {
     set_access(control, ClientAccess::Loading).await?;
     check_layout(control, layout)?;

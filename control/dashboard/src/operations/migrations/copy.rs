@@ -139,7 +139,7 @@ impl Migrations {
         for part in parts {
             part.primaries.confirm().await?;
         }
-        // ORDER: the write checks the epoch. So every later leader finds the connections, and closes them.
+        // ORDER: the write checks the term. So every later leader finds the connections, and closes them.
         if !self.store_step((parts, &copy), Step::Begin).await? {
             return Ok(false);
         }

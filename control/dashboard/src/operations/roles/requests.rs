@@ -79,8 +79,9 @@ pub(crate) async fn check_replica(
     {
         return guard::require(consent, too_old(addr, &primary, state.keys));
     }
-    let extent = control.histories.of(group).extent(&state);
-    let is_copy = extent.is_some_and(|extent| !extent.has_diverged && !extent.has_own_writes);
+    let coverage = control.histories.of(group).coverage(&state);
+    let is_copy =
+        coverage.is_some_and(|coverage| !coverage.has_diverged && !coverage.has_own_writes);
     // A replica that moves between groups only has keys that its primary keeps.
     let follows_member = control.read(|product| {
         let mut primaries = product.groups().filter_map(|group| product.primary(group.id));
@@ -297,7 +298,7 @@ async fn await_followers(control: &Control, group: u16) {
 /// What the promotion of a server loses, besides the last writes of a dead primary.
 fn risks(control: &Control, look: &Look, addr: &str, state: &ServerState) -> Vec<String> {
     let Look { id, primary, compared } = look;
-    let (extent, keys) = (compared.extents.get(addr), state.keys);
+    let (coverage, keys) = (compared.coverages.get(addr), state.keys);
     let best = compared
         .candidate
         .as_ref()
@@ -306,7 +307,7 @@ fn risks(control: &Control, look: &Look, addr: &str, state: &ServerState) -> Vec
     let is_copy = compared.lineage.server(addr).standing == Standing::Copy
         && (!state.is_linked() || state.follows(primary));
     let is_followed = compared.primary == PrimaryState::Demoted(Some(addr.to_owned()));
-    let own = match (extent, best) {
+    let own = match (coverage, best) {
         _ if is_followed => None,
         _ if state.is_loading => Some(format!("{addr} has not loaded its data yet")),
         (None, _) if keys == 0 => Some(format!(
@@ -315,7 +316,7 @@ fn risks(control: &Control, look: &Look, addr: &str, state: &ServerState) -> Vec
         (None, _) if !is_copy => Some(format!(
             "the {keys} keys of {addr} may not come from the primary {primary}: the group would lose its own"
         )),
-        (Some(extent), _) if extent.has_diverged => Some(format!(
+        (Some(coverage), _) if coverage.has_diverged => Some(format!(
             "{addr} does not follow the primary yet, so its data is outdated: it has {keys} keys of an earlier primary"
         )),
         (_, Some(best)) => Some(format!(
@@ -330,9 +331,9 @@ fn risks(control: &Control, look: &Look, addr: &str, state: &ServerState) -> Vec
         .last_state(primary)
         .filter(|old| !old.is_loading || compared.primary == PrimaryState::Serving)
         .map_or(0, |old| old.keys);
-    let has_more = extent.is_none_or(|own| {
+    let has_more = coverage.is_none_or(|own| {
         compared
-            .extents
+            .coverages
             .get(primary)
             .is_none_or(|old| old.offset > own.offset || old.has_own_writes)
     });
@@ -369,7 +370,7 @@ fn shortfall(control: &Control, look: &Look, addr: &str, keys: u64) -> Option<St
     let (lineage, recents) = (&look.compared.lineage, control.servers.recents());
     let last = recents.of(&lineage.primary, &lineage.run_id);
     let lag = last
-        .zip(look.compared.extents.get(addr))
+        .zip(look.compared.coverages.get(addr))
         .filter(|(last, own)| last.is_behind(own.offset) == Some(true));
     let is_current = look.compared.current.contains(addr);
     // The stored number can be twice the real one.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinator::codis3::SyncState;
 
 use super::decide::choice::Candidate;
-use super::lineage::{Extent, Lineage};
+use super::lineage::{Coverage, Lineage};
 use super::obstacle::Obstacle;
 use super::order::{Permit, Proof};
 
@@ -89,7 +89,7 @@ pub(crate) struct Comparison {
     /// All other servers, in the order of the group.
     pub(crate) replicas: Vec<(String, ReplicaState)>,
     /// How much of the data each server has, by address.
-    pub(crate) extents: BTreeMap<String, Extent>,
+    pub(crate) coverages: BTreeMap<String, Coverage>,
     /// The servers that were not behind when the primary was last seen.
     pub(crate) current: BTreeSet<String>,
     /// The addresses of the members of the in-sync set, also if they have restarted.

@@ -26,7 +26,7 @@ pub(super) fn decide(Observed { group, primary, replicas }: Observed<'_>) -> Com
     let latest = if primary == PrimaryState::Lost { group.latest_member() } else { None };
     let candidate = match latest {
         Some(addr) => {
-            let offset = group.extent(addr).map_or(0, |extent| extent.offset);
+            let offset = group.coverage(addr).map_or(0, |coverage| coverage.offset);
             Ok(Candidate { addr: addr.to_owned(), offset })
         }
         None => group.choose(&primary),
@@ -43,10 +43,10 @@ pub(super) fn decide(Observed { group, primary, replicas }: Observed<'_>) -> Com
     let has_ended = successor.is_some_and(|successor| group.may_replace_early(&primary, successor));
     let steps = group.steps(&primary, &replicas, successor, has_ended);
 
-    let servers = group.scene.group.servers.iter();
-    let extents = servers.filter_map(|one| Some((one.addr.clone(), group.extent(&one.addr)?)));
+    let servers = group.situation.group.servers.iter();
+    let coverages = servers.filter_map(|one| Some((one.addr.clone(), group.coverage(&one.addr)?)));
     Comparison {
-        extents: extents.collect(),
+        coverages: coverages.collect(),
         current: group.servers_where(|addr| group.currency(addr).is_ok()),
         members: group.servers_where(|addr| group.was_member(addr)),
         complete: group.servers_where(|addr| {
@@ -73,13 +73,13 @@ pub(super) fn decide(Observed { group, primary, replicas }: Observed<'_>) -> Com
 
 impl Comparing<'_> {
     fn servers_where(&self, condition: impl Fn(&str) -> bool) -> BTreeSet<String> {
-        let addrs = self.scene.group.servers.iter().map(|server| &server.addr);
+        let addrs = self.situation.group.servers.iter().map(|server| &server.addr);
         addrs.filter(|addr| condition(addr)).cloned().collect()
     }
 
     /// The servers whose writes this one has.
     fn proofs_of(&self, own: &str) -> BTreeMap<String, Proof> {
-        let addrs = self.scene.group.servers.iter().map(|server| &server.addr);
+        let addrs = self.situation.group.servers.iter().map(|server| &server.addr);
         let others = addrs.filter(|other| *other != own);
         others.filter_map(|other| Some((other.clone(), self.prove(own, other)?))).collect()
     }
@@ -92,10 +92,11 @@ impl Comparing<'_> {
         };
         // A server outside of the in-sync set has no acknowledged write that all members lack.
         let counts = |other: &str| {
-            let is_member = self.scene.members.as_ref().is_some_and(|all| all.contains_key(other));
+            let is_member =
+                self.situation.members.as_ref().is_some_and(|all| all.contains_key(other));
             is_member || other == self.addr || !self.was_member(own)
         };
-        let addrs = self.scene.group.servers.iter().map(|server| server.addr.as_str());
+        let addrs = self.situation.group.servers.iter().map(|server| server.addr.as_str());
         self.state(own).is_some()
             && addrs.filter(|other| *other != own && counts(other)).all(has_no_more)
     }
@@ -104,7 +105,7 @@ impl Comparing<'_> {
     fn may_have_new_writes(&self, primary: &PrimaryState) -> bool {
         let Some(state) = self.state(self.addr) else { return false };
         *primary == PrimaryState::Lost
-            && self.scene.members.is_none()
+            && self.situation.members.is_none()
             && state.link.is_none()
             && state.keys > 0
             && state.possible_writes != Some(0)
@@ -112,18 +113,18 @@ impl Comparing<'_> {
 
     /// Why no replica takes over by itself.
     fn obstacle(&self, primary: &PrimaryState) -> Option<Obstacle> {
-        let mandate = self.scene.mandate;
+        let policy = self.situation.policy;
         if self.lineage().restores_until.is_some() {
             return Some(Obstacle::Restore);
         }
         if *primary != PrimaryState::Lost {
-            return mandate.obstacle_if_dead.clone();
+            return policy.obstacle_if_dead.clone();
         }
         let since = self.lineage().impostor.as_ref().map_or(0, |impostor| impostor.time);
         let is_old =
-            self.lineage().run_id.is_empty() || self.scene.now > since + IMPOSTOR_SECONDS_MAX;
+            self.lineage().run_id.is_empty() || self.situation.now > since + IMPOSTOR_SECONDS_MAX;
         let has_keys = self.state(self.addr).is_some_and(|state| state.keys > 0);
-        mandate.obstacle_if_lost.clone().or_else(|| {
+        policy.obstacle_if_lost.clone().or_else(|| {
             let is_open = self.lineage().run_id.is_empty() || (is_old && has_keys);
             is_open.then_some(Obstacle::NewWrites)
         })

@@ -95,7 +95,7 @@ impl Succession<'_> {
 
     /// Whether the old primary has no more than its last writes, which the failover reports as lost.
     fn has_known_writes_of_primary(&self) -> bool {
-        let Comparison { lineage, primary, extents, current, .. } = self.compared;
+        let Comparison { lineage, primary, coverages, current, .. } = self.compared;
         let last = self.last_of_primary();
 
         // If the primary may have run on for long without its replica, it keeps its data when it returns.
@@ -104,7 +104,7 @@ impl Succession<'_> {
 
         // It also keeps writes that only another replica has received: in its memory, or in a file of unknown age.
         let has_unknown_file = matches!(primary, PrimaryState::Lost | PrimaryState::Undecided)
-            && !extents.contains_key(&lineage.primary);
+            && !coverages.contains_key(&lineage.primary);
         let own = self.offset();
         let may_have_more = last.map_or(has_unknown_file, |last| {
             own < Some(last.replicated) || (has_unknown_file && own < Some(last.offset()))
@@ -127,7 +127,7 @@ impl Succession<'_> {
 
     /// How far the replica has the history of the group.
     fn offset(&self) -> Option<u64> {
-        self.compared.extents.get(self.addr).map(|extent| extent.offset)
+        self.compared.coverages.get(self.addr).map(|coverage| coverage.offset)
     }
 
     fn last_of_primary(&self) -> Option<&Recent> {

@@ -9,7 +9,7 @@ use coordinator::codis3::{GroupServer, SyncState};
 use routing::durability::Sighting;
 use tokio::time::Instant;
 
-use super::{Comparison, PrimaryState, Sight};
+use super::{Comparison, Observation, PrimaryState};
 use crate::product::ServerState;
 use crate::product::durability::InSyncSet;
 
@@ -72,7 +72,7 @@ pub(crate) struct Mark {
 /// What is known of a replica that the leader has asked.
 pub(crate) struct ReplicaView<'a> {
     pub(crate) server: &'a GroupServer,
-    pub(crate) sight: Sight<'a>,
+    pub(crate) observation: Observation<'a>,
     /// By its last answer to the leader.
     pub(crate) own: Option<Progress>,
     /// By its last answer to any proxy.
@@ -183,7 +183,7 @@ impl GroupView<'_> {
 
     /// INVARIANT I-9: after a full synchronization, the disk of a replica has its earlier data until a rewrite has ended.
     fn awaits_first_rewrite(&self, replica: &ReplicaView<'_>) -> bool {
-        let Sight::Answer(state) = replica.sight else { return false };
+        let Observation::Answer(state) = replica.observation else { return false };
         let record = self.compared.lineage.files.get(&replica.server.addr);
         state.persistence.has_each_write() && !record.is_some_and(|record| record.is_file_of(state))
     }
@@ -195,15 +195,15 @@ impl GroupView<'_> {
         }
         let progress = replica.progress();
         let has_restarted = awaited_id.zip(progress).is_some_and(|(id, own)| *id != own.run_id);
-        match replica.sight {
-            Sight::Answer(state) => has_restarted || !can_take_over(state),
-            Sight::Silent(_) => {
+        match replica.observation {
+            Observation::Answer(state) => has_restarted || !can_take_over(state),
+            Observation::Silent(_) => {
                 has_restarted
                     || (replica.silent_for >= self.patience && progress.is_none())
                     || replica.was_just_replaced
                     || (replica.is_refusing && self.lists_only_answering_replicas())
             }
-            Sight::Unasked => false,
+            Observation::Unasked => false,
         }
     }
 

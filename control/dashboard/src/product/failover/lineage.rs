@@ -193,7 +193,7 @@ impl fmt::Display for RestartLoss {
 
 /// How much of the group's data a server has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Extent {
+pub(crate) struct Coverage {
     /// It has all writes until this offset.
     pub(crate) offset: u64,
     /// It also has writes of an earlier primary that the group has dropped.
@@ -266,11 +266,11 @@ impl Lineage {
     }
 
     /// How much of the data a server has, by its replication ids. `None`: they do not show it.
-    pub(crate) fn extent(&self, state: &ServerState) -> Option<Extent> {
+    pub(crate) fn coverage(&self, state: &ServerState) -> Option<Coverage> {
         let within = |id: &String, offset: u64| {
             let end = self.spans.iter().find(|span| span.id == *id)?.end.unwrap_or(u64::MAX);
             let has_own_writes = state.offset > offset;
-            Some(Extent { offset: offset.min(end), has_diverged: offset > end, has_own_writes })
+            Some(Coverage { offset: offset.min(end), has_diverged: offset > end, has_own_writes })
         };
         // A server that loads a snapshot has deleted its keys, but still reports their history.
         let own = state.history.as_ref().filter(|_| !state.is_loading)?;

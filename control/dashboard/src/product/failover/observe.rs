@@ -11,12 +11,12 @@ use coordinator::codis3::{GroupServer, PromotingState};
 
 use super::lineage::Lineage;
 use super::recent::Recent;
-use super::{PrimaryState, ReplicaState, Scene, Sight};
+use super::{Observation, PrimaryState, ReplicaState, Situation};
 use crate::product::server_state::ServerState;
 
 /// A group with its lineage, while it is compared.
 pub(super) struct Comparing<'a> {
-    pub(super) scene: &'a Scene<'a>,
+    pub(super) situation: &'a Situation<'a>,
     /// The address of the primary.
     pub(super) addr: &'a str,
     pub(super) others: &'a [GroupServer],
@@ -32,17 +32,17 @@ pub(super) struct Observed<'a> {
 }
 
 /// Observes a group with this stored lineage. `None`: it has no server.
-pub(super) fn observe<'a>(scene: &'a Scene<'a>, stored: &Lineage) -> Option<Observed<'a>> {
-    let (first, others) = scene.group.servers.split_first()?;
-    let mut group = Comparing { scene, addr: &first.addr, others, lineage: stored.clone() };
+pub(super) fn observe<'a>(situation: &'a Situation<'a>, stored: &Lineage) -> Option<Observed<'a>> {
+    let (first, others) = situation.group.servers.split_first()?;
+    let mut group = Comparing { situation, addr: &first.addr, others, lineage: stored.clone() };
 
     // ORDER: each step reads what the earlier ones have noted.
     group.follow_product();
     group.count_refusals();
-    let primary = match (scene.sight)(group.addr) {
-        Sight::Unasked => PrimaryState::Unasked,
-        Sight::Silent(_) => PrimaryState::Silent,
-        Sight::Answer(state) => {
+    let primary = match (situation.observation)(group.addr) {
+        Observation::Unasked => PrimaryState::Unasked,
+        Observation::Silent(_) => PrimaryState::Silent,
+        Observation::Answer(state) => {
             let finding = group.judge_primary(state);
             group.note_primary(state, finding)
         }
@@ -69,9 +69,9 @@ impl<'a> Comparing<'a> {
     }
 
     pub(super) fn state(&self, addr: &str) -> Option<&'a ServerState> {
-        match (self.scene.sight)(addr) {
-            Sight::Answer(state) => Some(state),
-            Sight::Unasked | Sight::Silent(_) => None,
+        match (self.situation.observation)(addr) {
+            Observation::Answer(state) => Some(state),
+            Observation::Unasked | Observation::Silent(_) => None,
         }
     }
 
@@ -82,7 +82,7 @@ impl<'a> Comparing<'a> {
 
     /// The last answers of the accepted primary.
     pub(super) fn recent(&self) -> Option<&'a Recent> {
-        self.scene.recents.of(&self.lineage.primary, &self.lineage.run_id)
+        self.situation.recents.of(&self.lineage.primary, &self.lineage.run_id)
     }
 
     /// Whether another process answers than the one that was last seen in its role.
@@ -91,7 +91,7 @@ impl<'a> Comparing<'a> {
     }
 
     pub(super) fn is_promoting(&self) -> bool {
-        self.scene.group.promoting.state != PromotingState::Nothing
+        self.situation.group.promoting.state != PromotingState::Nothing
     }
 
     /// The answer of the primary, if it serves.

@@ -55,7 +55,7 @@ struct World {
     states: BTreeMap<&'static str, ServerState>,
     lineage: Lineage,
     recents: Recents,
-    mandate: Mandate,
+    policy: Policy,
     members: Option<routing::durability::RunIds>,
     /// The servers without a state have not been asked yet.
     is_starting: bool,
@@ -73,7 +73,7 @@ impl World {
             states: BTreeMap::new(),
             lineage: Lineage::unknown(1),
             recents: Recents::default(),
-            mandate: Mandate { repairs_roles: true, ..Mandate::default() },
+            policy: Policy { repairs_roles: true, ..Policy::default() },
             members: None,
             is_starting: false,
             is_strict: false,
@@ -113,7 +113,7 @@ impl World {
     }
 
     fn die(&mut self) -> &mut Self {
-        self.mandate.dead_for = Some(DEAD_FOR);
+        self.policy.dead_for = Some(DEAD_FOR);
         self.kill()
     }
 
@@ -129,8 +129,8 @@ impl World {
     }
 
     fn advise(&mut self) -> &mut Self {
-        self.mandate.obstacle_if_dead = Some(Obstacle::Mode(config::FailoverMode::Advise));
-        self.mandate.obstacle_if_lost = Some(Obstacle::Mode(config::FailoverMode::Advise));
+        self.policy.obstacle_if_dead = Some(Obstacle::Mode(config::FailoverMode::Advise));
+        self.policy.obstacle_if_lost = Some(Obstacle::Mode(config::FailoverMode::Advise));
         self
     }
 
@@ -145,32 +145,32 @@ impl World {
             ..Heir::default()
         });
         self.group.servers.swap(0, 1);
-        self.mandate.dead_for = None;
+        self.policy.dead_for = None;
         self.set(R, primary("r1", "b", offset, &left_at(offset)))
     }
 
     /// Compares, and stores the lineage.
     fn look(&mut self) -> Comparison {
-        let scene = Scene {
+        let situation = Situation {
             members: self.members.clone(),
             group: &self.group,
-            sight: &|addr| match self.states.get(addr) {
-                Some(state) => Sight::Answer(state),
-                None if self.is_starting => Sight::Unasked,
-                None => Sight::Silent(Duration::ZERO),
+            observation: &|addr| match self.states.get(addr) {
+                Some(state) => Observation::Answer(state),
+                None if self.is_starting => Observation::Unasked,
+                None => Observation::Silent(Duration::ZERO),
             },
             recents: &self.recents,
             twin: &|_| None,
             maintained: &BTreeSet::new(),
             is_migrating: false,
-            is_guarded: self.mandate.obstacle_if_lost.is_none(),
+            is_guarded: self.policy.obstacle_if_lost.is_none(),
             is_strict: self.is_strict,
-            mandate: &self.mandate,
+            policy: &self.policy,
             now: self.now,
         };
-        let compared = compare(&scene, &self.lineage).unwrap();
+        let compared = compare(&situation, &self.lineage).unwrap();
         // Otherwise, the loop would store it again and again.
-        assert_eq!(compare(&scene, &compared.lineage).unwrap().lineage, compared.lineage);
+        assert_eq!(compare(&situation, &compared.lineage).unwrap().lineage, compared.lineage);
         self.lineage = compared.lineage.clone();
         compared
     }
@@ -237,7 +237,7 @@ fn no_reads_go_to_a_replica_of_another_group() {
 #[test]
 fn without_a_mandate_only_requests_are_executed() {
     let mut world = World::new();
-    world.mandate.repairs_roles = false;
+    world.policy.repairs_roles = false;
     assert_eq!(world.set(R, primary("r2", "y", 0, EMPTY)).steps(), []);
     world.group.servers[1].action.state = SyncState::Pending;
     assert_eq!(world.steps(), [follow(R)]);

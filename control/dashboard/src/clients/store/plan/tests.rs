@@ -4,7 +4,7 @@ use coordinator::codis3::{Group, Paths};
 use coordinator::{Coordinator, Lifetime, MemoryStore, Permissions, Timeouts};
 
 use super::*;
-use crate::clients::store::Epoch;
+use crate::clients::store::TermNode;
 use crate::product::{Product, ProductChange};
 
 /// The number of nodes in a transaction of these tests.
@@ -24,7 +24,7 @@ async fn store(server: &MemoryStore) -> Store {
     // It exists after the first call.
     let _ = coordinator.multi(&[create]).await;
     let version = coordinator.read(&path).await.unwrap().unwrap().stat.version;
-    Store::new(coordinator, paths, Epoch { path, version, number: 1 }, PART)
+    Store::new(coordinator, paths, TermNode { path, version, number: 1 }, PART)
 }
 
 fn groups() -> Vec<ProductChange> {

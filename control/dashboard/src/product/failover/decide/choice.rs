@@ -16,7 +16,7 @@ use coordinator::codis3::GroupServer;
 
 use crate::product::failover::lineage::Standing;
 use crate::product::failover::observe::Comparing;
-use crate::product::failover::{PrimaryState, RETURN_PATIENCE, Sight, is_synced};
+use crate::product::failover::{Observation, PrimaryState, RETURN_PATIENCE, is_synced};
 use crate::product::fitness::would_lose;
 use crate::product::server_state::ServerState;
 
@@ -41,18 +41,18 @@ impl Comparing<'_> {
         if self.others.is_empty() {
             return Err("the group has no replica".to_owned());
         }
-        let datacenter = self.scene.group.servers.first().map(|first| &first.datacenter);
+        let datacenter = self.situation.group.servers.first().map(|first| &first.datacenter);
         let (mut possible, mut reasons) = (Vec::new(), Vec::new());
         for (place, replica) in self.others.iter().enumerate() {
             let addr = &replica.addr;
-            let state = match (self.scene.sight)(addr) {
+            let state = match (self.situation.observation)(addr) {
                 // Otherwise, a new leader would choose the fastest one.
-                Sight::Unasked => return Err(format!("{addr} has not been asked yet")),
-                Sight::Silent(_) => {
+                Observation::Unasked => return Err(format!("{addr} has not been asked yet")),
+                Observation::Silent(_) => {
                     reasons.push(format!("{addr} does not answer"));
                     continue;
                 }
-                Sight::Answer(state) => state,
+                Observation::Answer(state) => state,
             };
             // INVARIANT F-2.
             if *primary != PrimaryState::Lost && self.has_contact(addr, state) {
@@ -61,7 +61,7 @@ impl Comparing<'_> {
             match self.rank(replica, state) {
                 Ok(offset) => {
                     let is_distant = Some(&replica.datacenter) != datacenter;
-                    let is_maintained = self.scene.maintained.contains(addr);
+                    let is_maintained = self.situation.maintained.contains(addr);
                     possible.push((
                         (
                             self.lineage().has_refused(addr),
@@ -86,14 +86,14 @@ impl Comparing<'_> {
 
     /// Whether a replica has received data of the primary since that was silent.
     fn has_contact(&self, addr: &str, state: &ServerState) -> bool {
-        let silent_for = self.scene.mandate.dead_for.unwrap_or_default();
+        let silent_for = self.situation.policy.dead_for.unwrap_or_default();
         let idle_for = state.link.as_ref().and_then(|link| link.idle_for);
         let is_chained = self.others.iter().any(|one| state.follows(&one.addr));
-        let is_replica = state.follows(self.addr) || (self.extent(addr).is_some() && !is_chained);
+        let is_replica = state.follows(self.addr) || (self.coverage(addr).is_some() && !is_chained);
         let is_recent = |idle_for: Duration| {
             // A full primary is silent to all new connections, however healthy it is. So it gets the time for its next PING.
             let awaits_ping =
-                self.scene.mandate.may_be_full && idle_for <= REPLICA_PING_PERIOD + ROUNDING;
+                self.situation.policy.may_be_full && idle_for <= REPLICA_PING_PERIOD + ROUNDING;
             awaits_ping || idle_for + ROUNDING < silent_for
         };
         is_replica && idle_for.is_some_and(is_recent)
@@ -125,11 +125,11 @@ impl Comparing<'_> {
         // Migrations have not waited for it.
         let is_heir = self.lineage().heir.as_ref().is_some_and(|heir| heir.addr == server.addr);
         let has_all = self.recent().is_some_and(|last| offset >= last.offset());
-        let has_enough = has_all || has_refused || self.scene.members.is_some();
-        if !(is_synced(server) || is_heir || (has_enough && !self.scene.is_migrating)) {
+        let has_enough = has_all || has_refused || self.situation.members.is_some();
+        if !(is_synced(server) || is_heir || (has_enough && !self.situation.is_migrating)) {
             return Err("has not finished its synchronization".to_owned());
         }
-        if self.scene.members.is_none() && self.is_left_behind(&server.addr, state, offset) {
+        if self.situation.members.is_none() && self.is_left_behind(&server.addr, state, offset) {
             return Err("lacks the writes since its last promotion was given up".to_owned());
         }
         if self.state(self.addr).is_some_and(|primary| primary.is_loading)

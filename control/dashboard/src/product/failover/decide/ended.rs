@@ -11,7 +11,7 @@ use crate::product::server_state::ServerState;
 
 impl Comparing<'_> {
     pub(super) fn may_replace_early(&self, primary: &PrimaryState, candidate: &Candidate) -> bool {
-        self.scene.mandate.is_refusing
+        self.situation.policy.is_refusing
             && *primary == PrimaryState::Silent
             && !self.answering().any(|(_, state)| self.is_fed_by_primary(state))
             && self.restart_saves_nothing(candidate)
@@ -32,7 +32,7 @@ impl Comparing<'_> {
         if crate::sim::has_defect(crate::sim::Defect::UnawaitedFile) {
             return true;
         }
-        self.scene.members.is_some()
+        self.situation.members.is_some()
             || (self.recent().is_some_and(Recent::keeps_no_more_than_replicas)
                 && self.is_caught_up(&candidate.addr))
     }

@@ -5,7 +5,7 @@
 
 use crate::product::failover::lineage::Standing;
 use crate::product::failover::observe::Comparing;
-use crate::product::failover::{PrimaryState, RoleStep, Sight};
+use crate::product::failover::{Observation, PrimaryState, RoleStep};
 
 impl Comparing<'_> {
     /// `steps` show the servers that answer, and are at risk.
@@ -14,11 +14,11 @@ impl Comparing<'_> {
         if state.replicas.iter().all(|(_, is_online)| *is_online) {
             return false;
         }
-        let is_unknown = |addr: &String| match (self.scene.sight)(addr) {
-            Sight::Answer(_) => false,
-            Sight::Silent(_) => true,
+        let is_unknown = |addr: &String| match (self.situation.observation)(addr) {
+            Observation::Answer(_) => false,
+            Observation::Silent(_) => true,
             // In a new group, nothing suggests a restart.
-            Sight::Unasked => !self.lineage().primary.is_empty(),
+            Observation::Unasked => !self.lineage().primary.is_empty(),
         };
         let is_at_risk = |addr: &String, may_have_more: bool| {
             steps.iter().any(|step| matches!(step, RoleStep::Park(parked) if parked == addr))
@@ -34,7 +34,7 @@ impl Comparing<'_> {
             // Its other replicas must stay connected.
             PrimaryState::Serving => {
                 // Both times are whole seconds.
-                let started = self.scene.now.saturating_sub(state.uptime.as_secs() + 1);
+                let started = self.situation.now.saturating_sub(state.uptime.as_secs() + 1);
                 let has_lost =
                     self.lineage().loss.as_ref().is_some_and(|loss| loss.time >= started);
                 state.replicas.iter().all(|(addr, is_online)| {

@@ -22,14 +22,14 @@ impl Comparing<'_> {
         successor: Option<&Candidate>,
         has_ended: bool,
     ) -> Vec<RoleStep> {
-        let mandate = self.scene.mandate;
-        let is_dead = mandate.dead_for.is_some() || has_ended;
+        let policy = self.situation.policy;
+        let is_dead = policy.dead_for.is_some() || has_ended;
         let successor = successor.filter(|_| is_dead || *primary == PrimaryState::Lost);
         // A primary that answers again is only replaced without a loss, so its successor has to catch up.
         let is_linked = |it: &&Candidate| self.state(&it.addr).is_some_and(ServerState::is_linked);
         let successor = successor.filter(|it| *primary != PrimaryState::Serving || is_linked(it));
         // A dead primary may restart at any time, also during its failover.
-        let may_restart = is_dead && mandate.repairs_roles;
+        let may_restart = is_dead && policy.repairs_roles;
         let mut steps = Vec::new();
         for (server, (addr, verdict)) in self.others.iter().zip(replicas) {
             let Some(state) = self.state(addr) else { continue };
@@ -43,8 +43,8 @@ impl Comparing<'_> {
                 PrimaryState::Silent if may_restart => state.history.is_some(),
                 // Nothing shows that another server has its data.
                 PrimaryState::Silent | PrimaryState::Unasked | PrimaryState::Demoted(_) => {
-                    let mut servers = self.scene.group.servers.iter();
-                    mandate.repairs_roles && !servers.any(|one| state.follows(&one.addr))
+                    let mut servers = self.situation.group.servers.iter();
+                    policy.repairs_roles && !servers.any(|one| state.follows(&one.addr))
                 }
             };
             let is_released = self.lineage().server(addr).standing == Standing::Released;
@@ -74,7 +74,7 @@ impl Comparing<'_> {
         match (successor, primary) {
             (Some(candidate), _) => steps.push(RoleStep::TakeOver(candidate.addr.clone())),
             (None, PrimaryState::Demoted(other))
-                if (mandate.repairs_roles || is_parked)
+                if (policy.repairs_roles || is_parked)
                     && (other.is_some() || !self.lineage().run_id.is_empty()) =>
             {
                 steps.push(other.clone().map_or(RoleStep::Lead, RoleStep::Adopt));
@@ -90,7 +90,7 @@ impl Comparing<'_> {
         let waits = state.link.as_ref().is_some_and(|link| !link.is_up && link.primary != PARKED);
         // INVARIANT I-8: the latest writes may have deleted all keys.
         let is_member =
-            self.scene.members.as_ref().is_some_and(|members| members.contains_key(addr));
+            self.situation.members.as_ref().is_some_and(|members| members.contains_key(addr));
         waits && (state.keys > 0 || is_member) && !state.is_loading
     }
 
@@ -109,10 +109,10 @@ impl Comparing<'_> {
         {
             return vec![RoleStep::Refill(addr.clone())];
         }
-        let has_data = self.extent(addr).is_some_and(|extent| !extent.has_diverged);
+        let has_data = self.coverage(addr).is_some_and(|coverage| !coverage.has_diverged);
         let is_requested = matches!(now, SyncState::Pending | SyncState::SyncedFailed);
         let follows = matches!(verdict, ReplicaState::Astray(_) | ReplicaState::Disconnected)
-            && (self.scene.mandate.repairs_roles || is_requested || state.follows(PARKED));
+            && (self.situation.policy.repairs_roles || is_requested || state.follows(PARKED));
         let mark = match verdict {
             ReplicaState::Following | ReplicaState::Behind if !is_synced(server) => {
                 SyncState::Synced
@@ -148,7 +148,7 @@ impl Comparing<'_> {
 
     /// Whether a connected replica has restarted with doubtful data, and can load a snapshot instead.
     fn needs_refill(&self, addr: &str, state: &ServerState) -> bool {
-        self.scene.mandate.repairs_roles
+        self.situation.policy.repairs_roles
             && self.lineage().refusals.get(addr).is_some_and(RefusalRecord::needs_full_sync)
             && self.state(self.addr).is_some_and(|primary| state.format.reads(primary.format))
     }

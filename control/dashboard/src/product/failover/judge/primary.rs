@@ -4,7 +4,7 @@
 
 use crate::product::failover::lineage::Standing;
 use crate::product::failover::observe::Comparing;
-use crate::product::failover::{RETURN_PATIENCE, Sight};
+use crate::product::failover::{Observation, RETURN_PATIENCE};
 use crate::product::server_state::{PARKED, ServerState};
 
 /// What has become of a primary that answers.
@@ -44,7 +44,7 @@ impl Comparing<'_> {
         }
         if self.latest_member().is_some()
             || self.answering().any(|(addr, other)| self.outranks(addr, other, state))
-            || (self.scene.is_strict && self.unordered_member(self.addr).is_some())
+            || (self.situation.is_strict && self.unordered_member(self.addr).is_some())
         {
             return PrimaryFinding::LacksData;
         }
@@ -74,7 +74,7 @@ impl Comparing<'_> {
 
     fn is_unchanged(&self, state: &ServerState) -> bool {
         // Otherwise it was a replica of another server in between. An id without a branch comes with a new backlog.
-        let is_continuous = state.branch.is_none() || self.lineage().extent(state).is_some();
+        let is_continuous = state.branch.is_none() || self.lineage().coverage(state).is_some();
         // A promotion parks it for a moment.
         let is_primary = state.link.is_none() || (self.is_promoting() && state.follows(PARKED));
         state.run_id == self.lineage().run_id
@@ -100,9 +100,9 @@ impl Comparing<'_> {
     fn waits_for_replica(&self, state: &ServerState) -> bool {
         let was_watched = self.recent().is_some() || !self.has_restarted(self.addr);
         let is_whole = was_watched && self.has_known_writes(state);
-        self.others.iter().any(|one| match (self.scene.sight)(&one.addr) {
-            Sight::Unasked => true,
-            Sight::Silent(time) => {
+        self.others.iter().any(|one| match (self.situation.observation)(&one.addr) {
+            Observation::Unasked => true,
+            Observation::Silent(time) => {
                 let known = self.lineage().server(&one.addr);
                 let waited = match (self.is_rejected(state), known.is_behind) {
                     (true, _) => time,
@@ -112,7 +112,7 @@ impl Comparing<'_> {
                 };
                 known.standing == Standing::Copy && !is_whole && waited < RETURN_PATIENCE
             }
-            Sight::Answer(_) => false,
+            Observation::Answer(_) => false,
         })
     }
 

@@ -2,7 +2,7 @@
 
 use crate::product::failover::lineage::Standing;
 use crate::product::failover::observe::Comparing;
-use crate::product::failover::{ReplicaState, Sight};
+use crate::product::failover::{Observation, ReplicaState};
 use crate::product::server_state::{PARKED, ServerState};
 
 /// A request needs so many bytes for each key that it creates or deletes.
@@ -11,13 +11,13 @@ const KEY_BYTES_MIN: u64 = 7;
 impl Comparing<'_> {
     /// Judges a server. `serving` is the answer of the primary, if that serves. The first rule that applies decides.
     pub(crate) fn judge_replica(&self, addr: &str, serving: Option<&ServerState>) -> ReplicaState {
-        let state = match (self.scene.sight)(addr) {
-            Sight::Unasked => return ReplicaState::Unasked,
-            Sight::Silent(_) => return ReplicaState::Silent,
-            Sight::Answer(state) => state,
+        let state = match (self.situation.observation)(addr) {
+            Observation::Unasked => return ReplicaState::Unasked,
+            Observation::Silent(_) => return ReplicaState::Silent,
+            Observation::Answer(state) => state,
         };
         let Some(primary) = serving else { return ReplicaState::Waiting };
-        if let Some(twin) = (self.scene.twin)(addr) {
+        if let Some(twin) = (self.situation.twin)(addr) {
             return ReplicaState::Twin(twin);
         }
         if state.replicates(self.addr, primary) && !self.is_chained(state, primary) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::product::failover::lineage::{Standing, is_clearly_more};
 use crate::product::failover::observe::Comparing;
-use crate::product::failover::{PrimaryState, RETURN_PATIENCE, Sight};
+use crate::product::failover::{Observation, PrimaryState, RETURN_PATIENCE};
 use crate::product::server_state::ServerState;
 
 /// The time in which a new process deletes most of its expired keys.
@@ -18,7 +18,7 @@ const EXPIRY_TIME: Duration = Duration::from_secs(2);
 impl Comparing<'_> {
     /// The other members of the set, with their run ids, if the primary has restarted. An operator may have released some.
     fn other_members(&self) -> impl Iterator<Item = (&String, &String)> {
-        let members = self.scene.members.as_ref().filter(|members| {
+        let members = self.situation.members.as_ref().filter(|members| {
             let is_member = |state: &ServerState| members.get(self.addr) == Some(&state.run_id);
             members.contains_key(self.addr)
                 && self.has_restarted(self.addr)
@@ -35,7 +35,7 @@ impl Comparing<'_> {
             let has_kept_data = |state: &ServerState| {
                 state.run_id == *run_id && !state.replicates(self.addr, primary)
             };
-            self.state(addr).is_some_and(has_kept_data) && self.extent(addr).is_some()
+            self.state(addr).is_some_and(has_kept_data) && self.coverage(addr).is_some()
         })
     }
 
@@ -44,11 +44,11 @@ impl Comparing<'_> {
         let primary = self.state(self.addr)?;
         let needs_no_member =
             self.has_acknowledged_writes_on_disk(self.addr) && primary.uptime >= RETURN_PATIENCE;
-        let is_awaited = |addr: &str, run_id: &str| match (self.scene.sight)(addr) {
-            Sight::Unasked => true,
-            Sight::Silent(_) => !needs_no_member,
-            Sight::Answer(state) if state.run_id == run_id => false,
-            Sight::Answer(state) => state.is_loading || deletes_expired_keys(state, primary),
+        let is_awaited = |addr: &str, run_id: &str| match (self.situation.observation)(addr) {
+            Observation::Unasked => true,
+            Observation::Silent(_) => !needs_no_member,
+            Observation::Answer(state) if state.run_id == run_id => false,
+            Observation::Answer(state) => state.is_loading || deletes_expired_keys(state, primary),
         };
         let mut members = self.other_members();
         members.find(|(addr, run_id)| is_awaited(addr, run_id)).map(|(addr, _)| addr.as_str())
@@ -72,7 +72,7 @@ impl Comparing<'_> {
         let later = self.answering().filter(|(addr, state)| {
             self.may_take_over_from_file(addr, state)
                 && self.is_later_than_primary(addr)
-                && !(self.scene.is_strict && self.unordered_member(addr).is_some())
+                && !(self.situation.is_strict && self.unordered_member(addr).is_some())
         });
         later.map(|(addr, _)| addr).max_by_key(|addr| covered(addr))
     }
@@ -128,7 +128,7 @@ impl Comparing<'_> {
             return false;
         }
 
-        match (self.extent(addr), self.lineage().extent(primary)) {
+        match (self.coverage(addr), self.lineage().coverage(primary)) {
             (Some(theirs), Some(ours)) => ours.offset < theirs.offset,
             (Some(_), None) => !self.may_have_writes_of(addr, other),
             (None, _) => {
@@ -141,7 +141,7 @@ impl Comparing<'_> {
     /// Whether a primary without a replication id serves, although nothing proves that it has the stream of a replica.
     fn may_have_writes_of(&self, addr: &str, other: &ServerState) -> bool {
         // INVARIANT W-5: a replica with all known writes is safer than a file of unknown size.
-        let has_successor = self.scene.is_guarded
+        let has_successor = self.situation.is_guarded
             && self.recent().is_some()
             && !self.has_run_between(self.addr)
             && self.choose(&PrimaryState::Lost).is_ok_and(|best| self.is_caught_up(&best.addr));
@@ -162,7 +162,7 @@ impl Comparing<'_> {
             primary.loaded_keys() > 0
                 && (self.has_known_writes(primary) || self.is_intact(self.addr))
         } else {
-            self.lineage().extent(primary).is_some()
+            self.lineage().coverage(primary).is_some()
         };
         !has_kept_data && is_clearly_more(copy.keys, primary.loaded_keys())
     }

@@ -6,7 +6,7 @@
 use super::Comparing;
 use crate::product::failover::lineage::{KnownServer, Standing};
 use crate::product::failover::recent::Recent;
-use crate::product::failover::{Sight, is_synced};
+use crate::product::failover::{Observation, is_synced};
 use crate::product::server_state::ServerState;
 
 impl Comparing<'_> {
@@ -19,7 +19,7 @@ impl Comparing<'_> {
         // A restore that has begun has no time limit.
         let is_untouched =
             self.state(addr).is_some_and(|state| state.run_id == self.lineage.run_id);
-        self.lineage.restores_until.take_if(|end| is_untouched && *end < self.scene.now);
+        self.lineage.restores_until.take_if(|end| is_untouched && *end < self.situation.now);
         self.learn_unstored_id();
         let is_new = self.lineage.primary.is_empty();
         let old = self.lineage.primary.clone();
@@ -39,8 +39,10 @@ impl Comparing<'_> {
             }
             // Its synchronization was requested before it was known here.
             let is_released = !is_synced(server) || state.is_some_and(|one| one.follows(addr));
-            let standing = match state.and_then(|one| self.lineage.extent(one)) {
-                Some(extent) if !extent.has_diverged && !extent.has_own_writes => Standing::Copy,
+            let standing = match state.and_then(|one| self.lineage.coverage(one)) {
+                Some(coverage) if !coverage.has_diverged && !coverage.has_own_writes => {
+                    Standing::Copy
+                }
                 _ if is_released => Standing::Released,
                 _ => Standing::Kept,
             };
@@ -56,7 +58,7 @@ impl Comparing<'_> {
     /// Sentinels or another dashboard have changed the primary.
     fn follow_other_program(&mut self, old: &str, state: &ServerState) {
         let was_copy = self.lineage.server(self.addr).standing == Standing::Copy && state.keys > 0;
-        let has_history = was_copy || self.lineage.extent(state).is_some();
+        let has_history = was_copy || self.lineage.coverage(state).is_some();
         for server in self.others {
             let is_copy = self.lineage.server(&server.addr).standing == Standing::Copy;
             if is_copy || server.addr == old {
@@ -70,8 +72,9 @@ impl Comparing<'_> {
 
     /// The primary was never seen with data. Its replicas show the history if they agree.
     fn learn_from_replicas(&mut self) {
-        let is_unasked = |addr: &str| matches!((self.scene.sight)(addr), Sight::Unasked);
-        if self.scene.group.servers.iter().any(|one| is_unasked(&one.addr)) {
+        let is_unasked =
+            |addr: &str| matches!((self.situation.observation)(addr), Observation::Unasked);
+        if self.situation.group.servers.iter().any(|one| is_unasked(&one.addr)) {
             return;
         }
         let synced = self.others.iter().filter(|one| is_synced(one));
@@ -98,17 +101,19 @@ impl Comparing<'_> {
         let is_new = lineage.primary.is_empty();
         let is_settled =
             lineage.primary == self.addr && lineage.heir.is_none() && lineage.impostor.is_none();
-        if matches!((self.scene.sight)(self.addr), Sight::Unasked) || !(is_new || is_settled) {
+        if matches!((self.situation.observation)(self.addr), Observation::Unasked)
+            || !(is_new || is_settled)
+        {
             return;
         }
         let has_unknown_id = |(_, state): &(&str, &ServerState)| {
             state.history.is_some()
                 && state.link.is_some()
                 && !state.is_loading
-                && lineage.extent(state).is_none()
+                && lineage.coverage(state).is_none()
                 && present.is_none_or(|one| one.history != state.history)
         };
-        let mut stopped = self.scene.recents.all(self.addr).filter(|run| {
+        let mut stopped = self.situation.recents.all(self.addr).filter(|run| {
             (is_new || run.run_id == lineage.run_id)
                 && !run.has_followed
                 && present.is_none_or(|one| one.run_id != run.run_id)
@@ -138,6 +143,6 @@ impl Comparing<'_> {
         let is_linked = replica.follows(self.addr) && replica.is_linked();
         run.is_unreplicated
             && run.replicated == 0
-            && (is_linked || self.scene.recents.has_copied(addr, self.addr))
+            && (is_linked || self.situation.recents.has_copied(addr, self.addr))
     }
 }

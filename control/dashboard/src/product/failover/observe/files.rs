@@ -2,7 +2,7 @@
 
 use super::Comparing;
 use crate::product::failover::lineage::files::{FileRecord, FileSize, FileSizes};
-use crate::product::failover::{ReplicaState, Sight};
+use crate::product::failover::{Observation, ReplicaState};
 use crate::product::server_state::ServerState;
 
 impl Comparing<'_> {
@@ -11,7 +11,7 @@ impl Comparing<'_> {
         primary: &ServerState,
         replicas: &[(String, ReplicaState)],
     ) {
-        let servers = &self.scene.group.servers;
+        let servers = &self.situation.group.servers;
         self.lineage.files.retain(|addr, _| servers.iter().any(|server| server.addr == *addr));
         // ORDER: the records come last, because they show which files were replaced.
         if self.has_new_file(self.addr) {
@@ -33,14 +33,14 @@ impl Comparing<'_> {
     /// After a full synchronization, the disk has the earlier file until its rewrite has ended. The stored sizes are right for that.
     fn has_new_file(&self, addr: &str) -> bool {
         let record = self.state(addr).zip(self.lineage.files.get(addr));
-        self.scene.recents.has_current_file(addr)
+        self.situation.recents.has_current_file(addr)
             && !record.is_some_and(|(state, record)| record.is_file_of(state))
     }
 
     fn record_file(&mut self, addr: &str) {
         let Some(state) = self.state(addr) else { return };
         let files = &mut self.lineage.files;
-        if let Some(settled) = self.scene.recents.settled_file(addr) {
+        if let Some(settled) = self.situation.recents.settled_file(addr) {
             let next = FileRecord::next(files.get(addr), state, settled);
             files.insert(addr.to_owned(), next);
         } else if let Some(record) = files.get_mut(addr) {
@@ -54,7 +54,7 @@ impl Comparing<'_> {
         if !verdict.is_connected() {
             return;
         }
-        let recents = self.scene.recents;
+        let recents = self.situation.recents;
         let are_current = recents.has_current_file(addr) && recents.has_current_file(self.addr);
         let has_new_file = self.has_new_file(addr);
         let current = self.state(addr).and_then(|replica| FileSizes::of(primary, replica));
@@ -77,18 +77,18 @@ impl Comparing<'_> {
 
     /// Notes the size of the primary's file from which on a server gets no writes, unless it replaces its own file.
     fn note_absence(&mut self, addr: &str, verdict: &ReplicaState, primary: &ServerState) {
-        let is_absent = match (self.scene.sight)(addr) {
-            Sight::Unasked => return,
-            Sight::Silent(_) => {
+        let is_absent = match (self.situation.observation)(addr) {
+            Observation::Unasked => return,
+            Observation::Silent(_) => {
                 let is_connected =
                     |state: &ServerState| state.follows(self.addr) && state.is_linked();
                 let connected = self.answering().filter(|(_, state)| is_connected(state));
                 primary.replicas.len() <= connected.count()
             }
             // Without the history, it cannot continue where it has stopped.
-            Sight::Answer(_) => !verdict.is_connected() && self.extent(addr).is_none(),
+            Observation::Answer(_) => !verdict.is_connected() && self.coverage(addr).is_none(),
         };
-        let has_current_file = self.scene.recents.has_current_file(self.addr);
+        let has_current_file = self.situation.recents.has_current_file(self.addr);
         let Some(known) = self.lineage.servers.get_mut(addr) else { return };
         known.left_at = match FileSize::of(primary) {
             Some(size) if is_absent && has_current_file && known.standing.is_covered() => {

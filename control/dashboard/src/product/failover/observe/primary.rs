@@ -31,7 +31,7 @@ impl Comparing<'_> {
     fn reject(&mut self, state: &ServerState) -> PrimaryState {
         if self.lineage.impostor.as_ref().is_none_or(|one| one.run_id != state.run_id) {
             self.lineage.impostor =
-                Some(Impostor { run_id: state.run_id.clone(), time: self.scene.now });
+                Some(Impostor { run_id: state.run_id.clone(), time: self.situation.now });
         }
         PrimaryState::Lost
     }
@@ -49,7 +49,7 @@ impl Comparing<'_> {
 
     /// `leader` is the server of the group that the primary replicates now.
     fn note_demotion(&mut self, state: &ServerState, leader: Option<String>) -> PrimaryState {
-        let has_history = self.lineage.extent(state).is_some();
+        let has_history = self.lineage.coverage(state).is_some();
         // It has copied that server, which will replace it.
         if leader.is_some() && !has_history && self.lineage.keys > 0 {
             self.note_loss(state, false);
@@ -65,7 +65,7 @@ impl Comparing<'_> {
     fn accept_changed(&mut self, state: &ServerState) -> PrimaryState {
         // ORDER: all findings rest on the lineage of the previous process.
         let has_restarted = self.has_restarted(self.addr);
-        let has_history = self.lineage.extent(state).is_some();
+        let has_history = self.lineage.coverage(state).is_some();
         let is_whole = self.has_known_writes(state);
         let was_lost = self.lineage.impostor.is_some();
         let mut servers = BTreeMap::new();
@@ -88,7 +88,7 @@ impl Comparing<'_> {
         let mut known = self.lineage.server(addr);
         known.forget_files();
         if let Some(proof) = self.prove(self.addr, addr) {
-            if has_restarted && self.lineage.extent(primary).is_none() {
+            if has_restarted && self.lineage.coverage(primary).is_none() {
                 known.before_restart = self.place_before_restart(addr, proof);
             }
             return known;
@@ -104,11 +104,11 @@ impl Comparing<'_> {
     /// An append-only file has no replication id. The best replicas can still take over if the primary crashes again.
     fn place_before_restart(&self, addr: &str, proof: Proof) -> Option<BeforeRestart> {
         let state = self.state(addr)?;
-        if self.lineage.extent(state).is_none() {
+        if self.lineage.coverage(state).is_none() {
             // It may be from the restart before.
             return self.lineage.server(addr).before_restart;
         }
-        let offset = |state| self.lineage.extent(state).map(|extent| extent.offset);
+        let offset = |state| self.lineage.coverage(state).map(|coverage| coverage.offset);
         let is_best = self.answering().all(|(_, other)| offset(other) <= offset(state));
         // Published messages make the stream longer than the file, but are in neither file.
         let has_no_more = proof == Proof::Files || self.reaches_stream_of(addr);
@@ -116,7 +116,7 @@ impl Comparing<'_> {
         let has_known_age = self.recent().is_some() && self.currency(addr).is_ok();
         let is_current = is_best && state.link.is_some() && has_known_age && has_no_more;
         let position = Position { id: state.history.clone()?, offset: state.offset };
-        is_current.then_some(BeforeRestart { position, time: self.scene.now })
+        is_current.then_some(BeforeRestart { position, time: self.situation.now })
     }
 
     /// INVARIANT W-4: a parked process only gets its role when this is stored.
@@ -147,7 +147,7 @@ impl Comparing<'_> {
         if (is_certain && keys_before > 0) || state.loaded_keys() < expected {
             let addr = self.addr.to_owned();
             self.lineage.loss = Some(RestartLoss {
-                time: self.scene.now,
+                time: self.situation.now,
                 addr,
                 keys_before,
                 keys_after: state.keys,

@@ -3,7 +3,7 @@
 use super::Comparing;
 use crate::product::failover::lineage::{KnownServer, Standing};
 use crate::product::failover::recent::BEHIND_MAX;
-use crate::product::failover::{PrimaryState, ReplicaState, Sight};
+use crate::product::failover::{Observation, PrimaryState, ReplicaState};
 use crate::product::refusals::RefusalRecord;
 use crate::product::server_state::ServerState;
 
@@ -11,7 +11,7 @@ impl Comparing<'_> {
     /// Notes which servers have refused commands.
     pub(super) fn count_refusals(&mut self) {
         let primary = self.state(self.addr);
-        let servers = &self.scene.group.servers;
+        let servers = &self.situation.group.servers;
         self.lineage.refusals.retain(|addr, _| servers.iter().any(|server| server.addr == *addr));
         for (addr, state) in Vec::from_iter(self.answering()) {
             if let Some(first) = RefusalRecord::new(state) {
@@ -45,22 +45,22 @@ impl Comparing<'_> {
         };
         if let Some(known) = self.lineage.servers.get_mut(addr) {
             // Offsets do not show that it falls behind: they only count from the first connection of a replica.
-            let now = self.scene.now;
+            let now = self.situation.now;
             known.before_restart.take_if(|before| now > before.time + BEHIND_MAX.as_secs());
         }
 
         let verdict = self.judge_replica(addr, Some(primary));
-        match ((self.scene.sight)(addr), &verdict) {
-            (Sight::Unasked, _) | (_, ReplicaState::Twin(_)) => {}
-            (Sight::Silent(time), _) => {
+        match ((self.situation.observation)(addr), &verdict) {
+            (Observation::Unasked, _) | (_, ReplicaState::Twin(_)) => {}
+            (Observation::Silent(time), _) => {
                 if let Some(known) = self.lineage.servers.get_mut(addr) {
                     known.is_behind |= time > BEHIND_MAX;
                 }
             }
-            (Sight::Answer(state), _) if verdict.is_connected() => {
+            (Observation::Answer(state), _) if verdict.is_connected() => {
                 self.note_connected(addr, state, primary);
             }
-            (Sight::Answer(_), _) => self.note_unconnected(addr, &verdict),
+            (Observation::Answer(_), _) => self.note_unconnected(addr, &verdict),
         }
         verdict
     }
@@ -78,7 +78,7 @@ impl Comparing<'_> {
     }
 
     fn note_unconnected(&mut self, addr: &str, verdict: &ReplicaState) {
-        let is_behind = self.extent(addr).is_none_or(|extent| self.is_behind(extent.offset));
+        let is_behind = self.coverage(addr).is_none_or(|coverage| self.is_behind(coverage.offset));
         let known = self.lineage.servers.entry(addr.to_owned()).or_default();
         known.is_behind |= is_behind;
         if *verdict == ReplicaState::OnlyCopy {

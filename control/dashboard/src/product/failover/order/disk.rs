@@ -18,7 +18,7 @@ impl Comparing<'_> {
         let lineage = self.lineage();
         let Some(record) = lineage.files.get(addr) else { return false };
         self.was_member(addr)
-            && self.scene.members.as_ref().and_then(|all| all.get(addr)) == Some(&record.run_id)
+            && self.situation.members.as_ref().and_then(|all| all.get(addr)) == Some(&record.run_id)
             && record.has_each_write
             && self.is_intact(addr)
             && !lineage.is_incomplete(addr)
@@ -28,7 +28,7 @@ impl Comparing<'_> {
 
     /// Whether the address is in the in-sync set, and no other process of the primary was accepted since that was stored.
     pub(crate) fn was_member(&self, addr: &str) -> bool {
-        let Some(members) = &self.scene.members else { return false };
+        let Some(members) = &self.situation.members else { return false };
         members.contains_key(addr)
             && members.get(self.addr) == Some(&self.lineage().run_id)
             && (addr == self.addr || self.lineage().server(addr).standing == Standing::Copy)
@@ -37,7 +37,7 @@ impl Comparing<'_> {
     /// INVARIANT W-2: a file can be intact by its size, and still be the wrong one.
     fn is_much_smaller_than_members(&self, addr: &str) -> bool {
         let keys = |addr: &str| self.state(addr).map_or(0, ServerState::loaded_keys);
-        let mut members = self.scene.members.iter().flatten();
+        let mut members = self.situation.members.iter().flatten();
         members.any(|(other, _)| is_clearly_more(keys(other), keys(addr)))
     }
 
@@ -47,7 +47,7 @@ impl Comparing<'_> {
         // A new disk has no writes at all. In a new group, that can be the recorded size.
         let has_writes = |file: Measurement| file.keys > 0 || file.size.bytes > file.size.base;
         self.has_restarted(addr)
-            && !self.scene.recents.has_followed(addr)
+            && !self.situation.recents.has_followed(addr)
             && !self.lineage().files.get(addr).is_some_and(|record| record.is_outdated)
             && self.has_recorded_file(addr)
             && self.first_file(addr).is_some_and(has_writes)
@@ -79,7 +79,7 @@ impl Comparing<'_> {
         let impostor = self.lineage().impostor.as_ref();
         let was_other_rejected =
             addr == self.addr && impostor.is_some_and(|impostor| impostor.run_id != state.run_id);
-        let writer = self.scene.recents.earlier_writer(addr);
+        let writer = self.situation.recents.earlier_writer(addr);
         let has_other_writer = writer.is_some_and(|id| id != self.lineage().run_id_of(addr));
         self.has_restarted(addr) && (was_other_rejected || has_other_writer)
     }
@@ -91,12 +91,12 @@ impl Comparing<'_> {
             return Some(file);
         }
         // Otherwise its memory has other data than its file.
-        if self.scene.recents.has_current_file(addr) { Measurement::of(state) } else { None }
+        if self.situation.recents.has_current_file(addr) { Measurement::of(state) } else { None }
     }
 
     /// The file of a server with the writes of the group, and at most the deletions of expired keys.
     pub(super) fn untouched_file(&self, addr: &str) -> Option<Measurement> {
-        let recents = self.scene.recents;
+        let recents = self.situation.recents;
         let state = self.state(addr)?;
         if self.has_restarted(addr) {
             return recents.loaded_file(addr);

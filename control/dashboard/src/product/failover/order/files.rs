@@ -81,7 +81,7 @@ impl Comparing<'_> {
         let loaded = self.untouched_file(self.addr)?;
         let has_deletions = loaded.deletions > 0;
         // See `is_given_up`.
-        let is_member = self.scene.members.as_ref().is_some_and(|all| all.contains_key(addr));
+        let is_member = self.situation.members.as_ref().is_some_and(|all| all.contains_key(addr));
         let may_be_given_up = known.standing == Standing::Copy && !is_member;
         if self.has_run_between(self.addr) || (has_deletions && !may_be_given_up) {
             return None;

@@ -7,7 +7,7 @@ use crate::product::server_state::ServerState;
 impl Comparing<'_> {
     /// Both have one replication history, and `other` ends no later.
     pub(super) fn covers_by_offsets(&self, own: &str, other: &str) -> bool {
-        let Some((ours, theirs)) = self.extent(own).zip(self.last_offset(other)) else {
+        let Some((ours, theirs)) = self.coverage(own).zip(self.last_offset(other)) else {
             return false;
         };
         // The last answer of a serving primary may be older than that of its replica.
@@ -16,19 +16,19 @@ impl Comparing<'_> {
 
     /// Where the data of a server ends. `None`: it has, or may get, writes that this offset does not show.
     pub(super) fn last_offset(&self, addr: &str) -> Option<u64> {
-        let extent = self.extent(addr)?;
+        let coverage = self.coverage(addr)?;
         // A server that has restarted as a primary deletes expired keys, which are writes, too. Clients only write to the one
         // at the address of the primary, and with durable writes get no acknowledgement.
         let has_only_deleted = if addr == self.addr {
-            self.scene.members.is_some()
+            self.situation.members.is_some()
         } else {
             self.lineage().server(addr).standing == Standing::Copy
         };
         let has_own_writes =
-            extent.has_own_writes && !(has_only_deleted && self.has_restarted(addr));
+            coverage.has_own_writes && !(has_only_deleted && self.has_restarted(addr));
         let is_restored = addr == self.addr && self.lineage().restores_until.is_some();
-        let is_open = extent.has_diverged || has_own_writes || is_restored || self.serves(addr);
-        (!is_open).then_some(extent.offset)
+        let is_open = coverage.has_diverged || has_own_writes || is_restored || self.serves(addr);
+        (!is_open).then_some(coverage.offset)
     }
 
     /// INVARIANT I-2: whatever else `other` has was not acknowledged. If it has more keys, it lacks the latest deletions.
@@ -60,13 +60,13 @@ impl Comparing<'_> {
         let is_stranger =
             |state: &ServerState| state.link.is_none() && state.replicas.len() > followers;
         // If it has the history, its offset decides.
-        self.extent(addr).is_none() && !self.state(addr).is_some_and(is_stranger)
+        self.coverage(addr).is_none() && !self.state(addr).is_some_and(is_stranger)
     }
 
     /// Whether a server was far behind at the last answer of the primary, whose new process has the writes of that answer.
     fn was_behind_known_writes(&self, addr: &str, primary: &ServerState) -> bool {
         self.lineage().server(addr).is_behind
-            && self.extent(addr).is_none()
+            && self.coverage(addr).is_none()
             && self.recent().is_some()
             && self.has_known_writes(primary)
             && !self.has_run_between(self.addr)

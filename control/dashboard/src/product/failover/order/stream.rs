@@ -15,7 +15,7 @@ impl Comparing<'_> {
     pub(super) fn covers_by_stream(&self, own: &str, other: &str) -> bool {
         let Some(state) = self.state(own) else { return false };
         // Proxies send no requests to a new process, so other commands are those of a monitor.
-        let is_untouched = self.scene.is_guarded && !state.has_deleted;
+        let is_untouched = self.situation.is_guarded && !state.has_deleted;
         own == self.addr
             && (self.exact_file(own).is_some() || is_untouched)
             && !self.has_run_between(own)
@@ -26,11 +26,11 @@ impl Comparing<'_> {
     /// Whether the file of the restarted primary is long enough for what a replica has received. It may have grown since the start.
     pub(crate) fn reaches_stream_of(&self, addr: &str) -> bool {
         let Some((last, growth)) = self.growth_since_last_answer() else { return false };
-        let Some(extent) = self.extent(addr) else { return false };
-        if self.scene.recents.is_unchanged_since(addr, last.offset()) {
+        let Some(coverage) = self.coverage(addr) else { return false };
+        if self.situation.recents.is_unchanged_since(addr, last.offset()) {
             return true;
         }
-        let received = extent.offset.saturating_sub(last.offset());
+        let received = coverage.offset.saturating_sub(last.offset());
         received <= growth || STREAM_SURPLUS_BYTES.contains(&(received - growth))
     }
 
@@ -54,7 +54,7 @@ impl Comparing<'_> {
         // A restart does not bring back the data that an impostor has lacked.
         let is_next = self.has_restarted(self.addr)
             && self.lineage().impostor.is_none()
-            && !self.scene.recents.has_followed(self.addr);
+            && !self.situation.recents.has_followed(self.addr);
         // INVARIANT W-2.
         if !is_next || state.loaded_keys() < last.keys / 2 {
             return None;

@@ -30,7 +30,7 @@ fn cut_power(world: &mut World) -> &mut World {
 #[test]
 fn a_parked_primary_only_leads_when_its_comparison_is_in_the_lineage() {
     let mut world = durable("");
-    world.mandate.repairs_roles = false;
+    world.policy.repairs_roles = false;
     cut_power(&mut world).set(P, primary("p2", "b", 0, &parked(9100, "")));
     let compared = world.set(R, primary("r2", "c", 0, &parked(4100, ""))).look();
     assert_eq!((compared.lineage.run_id.as_str(), compared.steps), ("p2", vec![RoleStep::Lead]));

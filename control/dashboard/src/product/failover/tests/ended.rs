@@ -6,7 +6,7 @@ use super::*;
 fn refusing(offset: u64, fields: &str) -> World {
     let mut world = World::new();
     world.set(P, primary("p1", "a", offset, &format!("save: {fields}"))).look();
-    world.mandate.is_refusing = true;
+    world.policy.is_refusing = true;
     world
 }
 
@@ -51,7 +51,7 @@ fn a_primary_that_may_be_full_stays_until_its_replicas_miss_a_ping() {
         [(true, 9, false), (true, 12, true), (false, 9, true)]
     {
         let mut world = World::new();
-        world.die().mandate.may_be_full = may_be_full;
+        world.die().policy.may_be_full = may_be_full;
         let link = format!("{UP} master_last_io_seconds_ago:{idle_seconds}");
         world.set(R, replica("r1", "a", 500, &link));
         assert_eq!(is_replaced(&mut world), expected, "{may_be_full} {idle_seconds}");

@@ -27,7 +27,9 @@ impl Watch {
         let World { states, time, group, .. } = &self.world;
         let mut replica = ReplicaView {
             server: &group.servers[1],
-            sight: states.get(R).map_or(Sight::Silent(Duration::ZERO), Sight::Answer),
+            observation: states
+                .get(R)
+                .map_or(Observation::Silent(Duration::ZERO), Observation::Answer),
             own: states.get(R).map(|state| Progress::of_state(state, *time)),
             witnessed: None,
             reach: Reach::Unknown,

@@ -268,7 +268,7 @@ fn writes_since_a_restart_do_not_count_for_an_append_only_file() {
 #[test]
 fn roles_that_are_swapped_twice_by_hand_are_no_loss() {
     let mut world = World::new();
-    world.mandate.repairs_roles = false;
+    world.policy.repairs_roles = false;
     world.set(S, replica("s2", "y", 0, "db0:keys=101"));
     world.set(R, primary("r1", "b", 600, &left_at(500)));
     world.set(P, replica("p1", "b", 600, &format!("{UP} master_host:r {}", left_at(500))));

@@ -165,7 +165,7 @@ impl Site {
     /// The dashboard also takes its steps. `is_patient`: it does not find a silent primary dead yet.
     pub(super) fn repair(&mut self, is_patient: bool) -> Comparison {
         let is_dead = !is_patient && self.server(self.primary()).process.is_none();
-        self.world.mandate.dead_for = is_dead.then_some(DEAD_FOR);
+        self.world.policy.dead_for = is_dead.then_some(DEAD_FOR);
         let compared = self.look();
         for step in &compared.steps {
             self.take(step, &compared);
@@ -202,7 +202,7 @@ impl Site {
         world.lineage.heir = Some(succession.heir().unwrap());
         let place = world.group.servers.iter().position(|server| server.addr == addr).unwrap();
         world.group.servers.swap(0, place);
-        world.mandate.dead_for = None;
+        world.policy.dead_for = None;
         if self.server(addr).role() != Some(Role::Primary) {
             self.server(addr).lead();
         }

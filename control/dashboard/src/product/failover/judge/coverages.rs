@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::product::failover::lineage::{Extent, Standing};
+use crate::product::failover::lineage::{Coverage, Standing};
 use crate::product::failover::observe::Comparing;
 use crate::product::failover::recent::BEHIND_MAX;
 use crate::product::server_state::{PARKED, ServerState};
@@ -12,13 +12,13 @@ const DISCONNECTED_MAX: Duration = Duration::from_secs(70);
 
 impl Comparing<'_> {
     /// How much of the data a server has.
-    pub(crate) fn extent(&self, addr: &str) -> Option<Extent> {
+    pub(crate) fn coverage(&self, addr: &str) -> Option<Coverage> {
         let state = self.state(addr)?;
         if state.history.is_some() {
             return self
                 .lineage()
-                .extent(state)
-                .or_else(|| self.extent_before_restart(addr, state));
+                .coverage(state)
+                .or_else(|| self.coverage_before_restart(addr, state));
         }
         // Without a replication id: the process has followed the accepted primary, and no other one since.
         let (known, link) = (self.lineage().server(addr), state.link.as_ref()?);
@@ -26,7 +26,7 @@ impl Comparing<'_> {
         let has_data = (known.standing, &known.run_id) == (Standing::Copy, &state.run_id)
             && (link.primary == self.addr || link.primary == PARKED)
             && !(link.is_syncing || (link.is_up && is_other));
-        has_data.then_some(Extent {
+        has_data.then_some(Coverage {
             offset: state.offset,
             has_diverged: false,
             has_own_writes: false,
@@ -41,7 +41,7 @@ impl Comparing<'_> {
     /// The offset of a server that has the data of the group, and is not behind (INVARIANT F-3).
     pub(crate) fn currency(&self, addr: &str) -> Result<u64, String> {
         let known = self.lineage().server(addr);
-        let Some((extent, state)) = self.extent(addr).zip(self.state(addr)) else {
+        let Some((coverage, state)) = self.coverage(addr).zip(self.state(addr)) else {
             let is_empty = self.state(addr).is_some_and(|state| state.keys == 0);
             return Err(match (is_empty, known.standing) {
                 (true, _) => "has never had the data".to_owned(),
@@ -68,20 +68,20 @@ impl Comparing<'_> {
         if known.lacks_keys || is_emptied {
             return Err("lacks keys of the primary".to_owned());
         }
-        if extent.has_diverged {
+        if coverage.has_diverged {
             return Err("has the outdated data of an earlier primary".to_owned());
         }
         let down_for = state.link.as_ref().and_then(|link| link.down_for).unwrap_or_default();
-        let silent_for = self.scene.mandate.dead_for.unwrap_or_default();
+        let silent_for = self.situation.policy.dead_for.unwrap_or_default();
         if self.lineage().run_id.is_empty() && down_for > silent_for + DISCONNECTED_MAX {
             return Err(format!("has had no connection for {} seconds", down_for.as_secs()));
         }
-        match self.recent().and_then(|last| last.is_behind(extent.offset)) {
-            Some(false) => Ok(extent.offset),
+        match self.recent().and_then(|last| last.is_behind(coverage.offset)) {
+            Some(false) => Ok(coverage.offset),
             None if known.run_id != state.run_id => {
                 Err("has restarted, so the age of its data is unknown".to_owned())
             }
-            None if !known.is_behind => Ok(extent.offset),
+            None if !known.is_behind => Ok(coverage.offset),
             _ => Err(format!("was more than {} seconds behind", BEHIND_MAX.as_secs())),
         }
     }
@@ -91,7 +91,7 @@ impl Comparing<'_> {
         self.state(addr).is_some_and(|state| state.run_id == self.lineage().server(addr).run_id)
             && !self.lineage().has_refused(addr)
             && self
-                .extent(addr)
+                .coverage(addr)
                 .is_some_and(|own| self.recent().is_none_or(|last| own.offset >= last.offset()))
     }
 
@@ -101,7 +101,7 @@ impl Comparing<'_> {
         addr: &str,
         state: &ServerState,
     ) -> Result<(), &'static str> {
-        let Some(members) = &self.scene.members else { return Ok(()) };
+        let Some(members) = &self.situation.members else { return Ok(()) };
         // INVARIANT I-5.
         if self.lineage().has_refused(addr) {
             return Err("has refused commands, so it may lack acknowledged writes");
@@ -115,24 +115,24 @@ impl Comparing<'_> {
 
     /// Whether a member of the in-sync set has kept running, so that it has all acknowledged writes.
     pub(crate) fn is_complete_member(&self, addr: &str) -> bool {
-        self.scene.members.is_some()
+        self.situation.members.is_some()
             && self.state(addr).is_some_and(|state| self.check_in_sync(addr, state).is_ok())
             && self.currency(addr).is_ok()
     }
 
-    /// The extent of a replica that was up to date when its primary restarted, until another one has copied the primary.
-    fn extent_before_restart(&self, addr: &str, state: &ServerState) -> Option<Extent> {
+    /// The coverage of a replica that was up to date when its primary restarted, until another one has copied the primary.
+    fn coverage_before_restart(&self, addr: &str, state: &ServerState) -> Option<Coverage> {
         let position = &self.lineage().servers.get(addr)?.before_restart.as_ref()?.position;
         let has_id =
             state.history.as_ref() == Some(&position.id) || state.branch.as_ref() == Some(position);
-        let is_best = self.answering().all(|(_, other)| self.lineage().extent(other).is_none());
+        let is_best = self.answering().all(|(_, other)| self.lineage().coverage(other).is_none());
         (has_id && state.offset == position.offset && !state.is_loading && is_best)
-            .then_some(Extent { offset: 0, has_diverged: false, has_own_writes: false })
+            .then_some(Coverage { offset: 0, has_diverged: false, has_own_writes: false })
     }
 
     /// Whether the replication id and the offset of a process show all known writes of the accepted primary.
     pub(crate) fn has_whole_history(&self, state: &ServerState) -> bool {
-        let Some(own) = self.lineage().extent(state) else { return false };
+        let Some(own) = self.lineage().coverage(state) else { return false };
         let Some(last) = self.recent() else {
             return self.lineage().impostor.is_none() && !self.has_rolled_back(state);
         };

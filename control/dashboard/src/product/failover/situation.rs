@@ -11,7 +11,7 @@ use crate::product::server_state::ServerState;
 
 /// The last answer of a server.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Sight<'a> {
+pub(crate) enum Observation<'a> {
     /// There is no recent one.
     Unasked,
     /// It has not answered for so long.
@@ -21,7 +21,7 @@ pub(crate) enum Sight<'a> {
 
 /// What the dashboard may do by itself.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Mandate {
+pub(crate) struct Policy {
     /// Otherwise, it only executes requested synchronizations, and keeps data safe.
     pub(crate) repairs_roles: bool,
     /// For how long the primary has been silent, if it is dead, or has been loading after a restart.
@@ -37,9 +37,9 @@ pub(crate) struct Mandate {
 }
 
 /// Everything that a comparison depends on.
-pub(crate) struct Scene<'a> {
+pub(crate) struct Situation<'a> {
     pub(crate) group: &'a Group,
-    pub(crate) sight: &'a dyn Fn(&str) -> Sight<'a>,
+    pub(crate) observation: &'a dyn Fn(&str) -> Observation<'a>,
     pub(crate) recents: &'a Recents,
     /// The address of another server of the product with the run id of this one.
     pub(crate) twin: &'a dyn Fn(&str) -> Option<String>,
@@ -52,7 +52,7 @@ pub(crate) struct Scene<'a> {
     pub(crate) members: Option<routing::durability::RunIds>,
     /// The mode of durable writes is `strict`.
     pub(crate) is_strict: bool,
-    pub(crate) mandate: &'a Mandate,
+    pub(crate) policy: &'a Policy,
     /// Seconds since 1970.
     pub(crate) now: u64,
 }

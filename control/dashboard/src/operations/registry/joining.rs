@@ -20,7 +20,7 @@ use admin_api::stats::Stats;
 use coordinator::codis3::Proxy;
 use tokio::time::Instant;
 
-use super::{Members, bring_online, departures, tables};
+use super::{ProxyRegistry, bring_online, departures, tables};
 use crate::control::guard::{self, Consent};
 use crate::control::{Control, ProxyTable, all_slots, codis_proxies, generation_of};
 use crate::error::{DashboardError, Result};
@@ -67,12 +67,12 @@ impl RefusedProxies {
 
 /// Registers the proxy with this admin address, and starts it.
 pub(super) async fn add_proxy(
-    members: &Members,
+    registry: &ProxyRegistry,
     addr: &str,
     is_new: bool,
     consent: Consent,
 ) -> Result<()> {
-    let control = &members.control;
+    let control = &registry.control;
     config::check_connectable(addr).map_err(|error| Refusal::new(error.to_string()))?;
     let proxy = control.proxies.find(addr).await.map_err(DashboardError::Proxies)?;
     let stats = control.proxies.stats(&proxy).await;
@@ -86,7 +86,7 @@ pub(super) async fn add_proxy(
     check_features(control, &proxy, &stats).await?;
     let brought = brought_table(control, &proxy, &stats, consent).await;
     if let Err(DashboardError::Unconfirmed(risk)) = &brought {
-        members.refused.note(&proxy.admin_addr, risk.clone());
+        registry.refused.note(&proxy.admin_addr, risk.clone());
     }
     let brought = match brought? {
         Some(table) => Some((new_groups(control, &table).await?, table)),
@@ -119,9 +119,9 @@ pub(super) async fn add_proxy(
         Ok(changes)
     });
     registered.await?;
-    members.refused.0.borrow_mut().remove(&proxy.admin_addr);
-    departures::forget(members, &proxy).await?;
-    bring_online(members, &proxy).await.map_err(DashboardError::Unfinished)?;
+    registry.refused.0.borrow_mut().remove(&proxy.admin_addr);
+    departures::forget(registry, &proxy).await?;
+    bring_online(registry, &proxy).await.map_err(DashboardError::Unfinished)?;
     if let Some((groups, _)) = brought {
         let action = format!("take over the slots of the proxy {addr}, groups: {}", groups.len());
         control.report(action).await;

@@ -1,6 +1,6 @@
-//! Runs the confirmations of a gate, one after the other. A gate can have several keepers.
+//! Runs the confirmations of a gate, one after the other. A gate can have several confirmers.
 //!
-//! Bounds: one question to each server of the group at a time. A keeper ends when it has had no work for [`LONG_TIME`].
+//! Bounds: one question to each server of the group at a time. A confirmer ends when it has had no work for [`LONG_TIME`].
 
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
@@ -90,7 +90,7 @@ pub(super) async fn identify(addr: &BackendAddr, shared: &Shared) -> Result<Conn
 }
 
 /// A task of a gate.
-pub(super) struct Keeper {
+pub(super) struct Confirmer {
     worker: Rc<Worker>,
     origin: Origin,
     gate: Rc<Gate>,
@@ -102,7 +102,7 @@ pub(super) struct Keeper {
     is_primary_lost: Cell<bool>,
 }
 
-impl Keeper {
+impl Confirmer {
     pub(super) fn new(worker: Rc<Worker>, origin: Origin, gate: Rc<Gate>) -> Self {
         Self {
             worker,
@@ -121,7 +121,7 @@ impl Keeper {
             .unwrap_or(LONG_TIME);
         let has_waiters = || !gate.waiters.borrow().is_empty();
         while timeout(LONG_TIME, gate.woken.notified()).await.is_ok() || has_waiters() {
-            // Without a turn, the keeper that ends last takes them.
+            // Without a turn, the confirmer that ends last takes them.
             while has_waiters() && gate.has_turn() {
                 // INVARIANT I-1: the goal is read after the replies have arrived.
                 self.goal.take();
@@ -138,8 +138,8 @@ impl Keeper {
                 busy_gates.fetch_sub(1, Ordering::Relaxed);
             }
         }
-        gate.keepers.update(|count| count - 1);
-        if gate.keepers.get() == 0 {
+        gate.confirmers.update(|count| count - 1);
+        if gate.confirmers.get() == 0 {
             worker.servers.gates.by_origin.borrow_mut().remove(&self.origin);
         }
     }

@@ -23,7 +23,7 @@ use slog::{debug, info};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
-use super::{Members, add_proxy};
+use super::{ProxyRegistry, add_proxy};
 use crate::clients::store::Document;
 use crate::control::guard::Consent;
 use crate::error::{DashboardError, Result};
@@ -55,24 +55,24 @@ impl DepartedProxies {
 }
 
 /// Reads the departed proxies, and adds them again when they return.
-pub(super) async fn begin(members: Rc<Members>) -> Result<(), CoordinatorError> {
-    let control = Rc::clone(&members.control);
-    members.departed.proxies.replace(control.store.load_optional(Document::Departed).await?);
+pub(super) async fn begin(registry: Rc<ProxyRegistry>) -> Result<(), CoordinatorError> {
+    let control = Rc::clone(&registry.control);
+    registry.departed.proxies.replace(control.store.load_optional(Document::Departed).await?);
     control.spawn(async move {
         loop {
             sleep(PERIOD).await;
-            add_returned(&members).await;
+            add_returned(&registry).await;
         }
     });
     Ok(())
 }
 
-async fn add_returned(members: &Members) {
-    let control = &members.control;
-    let departed = members.departed.proxies.borrow().clone();
+async fn add_returned(registry: &ProxyRegistry) {
+    let control = &registry.control;
+    let departed = registry.departed.proxies.borrow().clone();
     for (proxy, _) in control.answering(departed, PERIOD).await.iter().filter(|it| !it.1.closed) {
         let addr = &proxy.admin_addr;
-        match add_proxy(members, addr, false, Consent::Missing).await {
+        match add_proxy(registry, addr, false, Consent::Missing).await {
             Ok(()) => control.report(format!("add the proxy {addr} again")).await,
             Err(error) => {
                 debug!(control.log, "cannot add a proxy again"; "proxy" => addr, "error" => %error);
@@ -82,8 +82,8 @@ async fn add_returned(members: &Members) {
 }
 
 /// Executes the request of a proxy that stops.
-pub(super) async fn sign_off(members: &Members, addr: &str) -> Result<()> {
-    let control = &members.control;
+pub(super) async fn sign_off(registry: &ProxyRegistry, addr: &str) -> Result<()> {
+    let control = &registry.control;
     let proxies: Vec<Proxy> = control.read(|product| {
         product.proxies().into_iter().filter(|proxy| proxy.admin_addr == addr).cloned().collect()
     });
@@ -93,7 +93,7 @@ pub(super) async fn sign_off(members: &Members, addr: &str) -> Result<()> {
     // INVARIANT G-3: the request may be late, and a new process may have the address.
     let answers = control.answering(proxies, PERIOD).await;
     match answers.iter().find(|(_, stats)| has_ended(stats)) {
-        Some((proxy, stats)) => remove(members, proxy, stats).await,
+        Some((proxy, stats)) => remove(registry, proxy, stats).await,
         None => {
             Err(Refusal::new(format!("the proxy {addr} does not confirm that it stops")).into())
         }
@@ -106,17 +106,17 @@ pub(super) fn has_ended(stats: &Stats) -> bool {
 }
 
 /// Removes a proxy that has reported its end.
-pub(super) async fn remove(members: &Members, proxy: &Proxy, stats: &Stats) -> Result<()> {
-    let control = &members.control;
+pub(super) async fn remove(registry: &ProxyRegistry, proxy: &Proxy, stats: &Stats) -> Result<()> {
+    let control = &registry.control;
     let token = &proxy.token;
-    let _membership = members.departed.membership(token).lock_owned().await;
+    let _membership = registry.departed.membership(token).lock_owned().await;
     // INVARIANT G-3: a new process may have been started since the report.
     if control.answering(vec![proxy.clone()], PERIOD).await.iter().any(|(_, now)| !has_ended(now)) {
         return Ok(());
     }
     let returns = stats.registration.as_ref().is_some_and(|it| it.has_dashboard_argument);
     if !returns && !stats.draining {
-        update(members, |departed| {
+        update(registry, |departed| {
             // An operator may have removed it.
             if control.read(|product| product.proxy(token).is_some()) {
                 departed.retain(|other| other.admin_addr != proxy.admin_addr);
@@ -133,8 +133,12 @@ pub(super) async fn remove(members: &Members, proxy: &Proxy, stats: &Stats) -> R
 }
 
 /// Removes the entries that a proxy had with other addresses. They would count as observers, and block every update.
-pub(super) async fn remove_former(members: &Members, proxy: &Proxy, stats: &Stats) -> Result<()> {
-    let (control, leases) = (&members.control, &members.control.leases);
+pub(super) async fn remove_former(
+    registry: &ProxyRegistry,
+    proxy: &Proxy,
+    stats: &Stats,
+) -> Result<()> {
+    let (control, leases) = (&registry.control, &registry.control.leases);
     let names = stats.registration.as_ref().map_or(&[][..], |it| &it.former_processes);
     if names.is_empty() {
         return Ok(());
@@ -149,7 +153,7 @@ pub(super) async fn remove_former(members: &Members, proxy: &Proxy, stats: &Stat
     };
     for former in control.all_proxies().into_iter().filter(is_former) {
         let token = &former.token;
-        let _membership = members.departed.membership(token).lock_owned().await;
+        let _membership = registry.departed.membership(token).lock_owned().await;
         if !control.answering(vec![former.clone()], PERIOD).await.is_empty() {
             continue;
         }
@@ -171,21 +175,21 @@ pub(super) async fn remove_former(members: &Members, proxy: &Proxy, stats: &Stat
 }
 
 /// Stops waiting for a proxy: it has returned, or an operator has removed it.
-pub(super) async fn forget(members: &Members, proxy: &Proxy) -> Result<()> {
-    update(members, |departed| {
+pub(super) async fn forget(registry: &ProxyRegistry, proxy: &Proxy) -> Result<()> {
+    update(registry, |departed| {
         departed.retain(|other| other.admin_addr != proxy.admin_addr);
     })
     .await
 }
 
-async fn update(members: &Members, change: impl FnOnce(&mut Vec<Proxy>)) -> Result<()> {
-    let control = &members.control;
-    let _saving = members.departed.saving.lock().await;
-    let mut departed = members.departed.proxies.borrow().clone();
+async fn update(registry: &ProxyRegistry, change: impl FnOnce(&mut Vec<Proxy>)) -> Result<()> {
+    let control = &registry.control;
+    let _saving = registry.departed.saving.lock().await;
+    let mut departed = registry.departed.proxies.borrow().clone();
     change(&mut departed);
-    if departed != *members.departed.proxies.borrow() {
+    if departed != *registry.departed.proxies.borrow() {
         control.store_document(Document::Departed, &departed).await?;
-        members.departed.proxies.replace(departed);
+        registry.departed.proxies.replace(departed);
     }
     Ok(())
 }

@@ -56,16 +56,16 @@ pub(super) async fn groups_of(
         let slot = table.iter().find(|it| it.backend_addr == primary && it.migrate_from.is_empty());
         known.extend(slot.into_iter().flat_map(|slot| slot.replica_groups.concat()));
         let kept = groups.iter().map(|group| &group.servers).find(|addrs| addrs.contains(&primary));
-        (id, members(&control.servers, primary, kept.cloned().unwrap_or_default(), known).await)
+        (id, registry(&control.servers, primary, kept.cloned().unwrap_or_default(), known).await)
     };
     let primaries = control.read(|product| product.groups_for(table, is_own))?;
     Ok(join_all(primaries.into_iter().map(search)).await.into_iter().collect())
 }
 
-/// A primary and its replicas. The members that the proxy has `kept` all stay, whatever their role: a promotion may be
+/// A primary and its replicas. The registry that the proxy has `kept` all stay, whatever their role: a promotion may be
 /// unfinished. Another `known` server stays unless both answer and it does not follow the primary: it may have another
 /// use by now.
-async fn members(
+async fn registry(
     servers: &Servers,
     primary: String,
     kept: Vec<String>,
@@ -78,9 +78,9 @@ async fn members(
         None => Vec::new(),
     };
     let mut run_ids: BTreeSet<String> = of_primary.iter().map(|it| field(it, "run_id")).collect();
-    let mut members = vec![primary.clone()];
+    let mut registry = vec![primary.clone()];
     for addr in kept.iter().chain(&known).chain(&listed) {
-        if members.contains(addr) {
+        if registry.contains(addr) {
             continue;
         }
         let is_member = match servers.info(addr).await {
@@ -97,9 +97,9 @@ async fn members(
             }
             Err(_) => kept.contains(addr) || known.contains(addr),
         };
-        members.extend(is_member.then(|| addr.clone()));
+        registry.extend(is_member.then(|| addr.clone()));
     }
-    members
+    registry
 }
 
 /// The changes that give a product the slots of a proxy, and its Sentinels if it follows some.

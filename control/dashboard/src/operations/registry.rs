@@ -47,7 +47,7 @@ use crate::product::{ProductChange, Refusal};
 const IDLE_ROUNDS: u32 = 10;
 
 /// What a leader knows of proxies that join or leave.
-pub(crate) struct Members {
+pub(crate) struct ProxyRegistry {
     control: Rc<Control>,
     departed: departures::DepartedProxies,
     refused: joining::RefusedProxies,
@@ -55,7 +55,7 @@ pub(crate) struct Members {
     idle: RefCell<BTreeMap<String, u32>>,
 }
 
-impl Members {
+impl ProxyRegistry {
     /// Queries the proxies at the beginning of a term. Afterwards, [`Control::may_act`] has its result.
     pub(crate) async fn begin(
         control: Rc<Control>,
@@ -63,8 +63,8 @@ impl Members {
     ) -> Result<Rc<Self>, CoordinatorError> {
         control.survey(observer).await?;
         let (departed, refused, idle) = Default::default();
-        let members = Rc::new(Self { control, departed, refused, idle });
-        departures::begin(Rc::clone(&members)).await.map(|()| members)
+        let registry = Rc::new(Self { control, departed, refused, idle });
+        departures::begin(Rc::clone(&registry)).await.map(|()| registry)
     }
 
     /// Forgets all other proxies.
@@ -145,8 +145,8 @@ async fn refresh(
 }
 
 /// The proxies that were refused, do not answer, have no lease, or have invalid files.
-pub(crate) fn problems(members: &Members, last: &Observations) -> Vec<Problem> {
-    let control = &members.control;
+pub(crate) fn problems(registry: &ProxyRegistry, last: &Observations) -> Vec<Problem> {
+    let control = &registry.control;
     let missing = control.leases.missing();
     let problem = |proxy: &Proxy| {
         let addr = &proxy.admin_addr;
@@ -178,7 +178,7 @@ pub(crate) fn problems(members: &Members, last: &Observations) -> Vec<Problem> {
         );
         Some(Problem::new(ProblemKind::MissingLease, text))
     };
-    let mut problems = members.refused.problems();
+    let mut problems = registry.refused.problems();
     control.read(|product| problems.extend(product.proxies().into_iter().filter_map(problem)));
     control.read(|product| {
         for proxy in product.proxies() {
@@ -231,24 +231,24 @@ pub(crate) fn check_order(control: &Control, order: &Order) -> Result<()> {
 
 /// Executes an order that concerns a proxy, or that saves or replaces the product.
 pub(crate) async fn execute(
-    members: &Members,
+    registry: &ProxyRegistry,
     order: Order,
     consent: Consent,
 ) -> Result<OrderResult> {
-    let control = &members.control;
+    let control = &registry.control;
     match order {
         Order::AddProxy { addr, is_new } => {
-            add_proxy(members, &addr, is_new, consent).await?;
+            add_proxy(registry, &addr, is_new, consent).await?;
         }
         Order::ReinitProxy { token } => {
             let proxy = known_proxy(control, &token)?;
-            bring_online(members, &proxy).await.map_err(DashboardError::Unfinished)?;
+            bring_online(registry, &proxy).await.map_err(DashboardError::Unfinished)?;
         }
         Order::DrainProxy { token } => drain_proxy(control, &token).await?,
         Order::RemoveProxy { token, is_forced } => {
-            remove_proxy(members, &token, is_forced).await?;
+            remove_proxy(registry, &token, is_forced).await?;
         }
-        Order::SignOffProxy { addr } => departures::sign_off(members, &addr).await?,
+        Order::SignOffProxy { addr } => departures::sign_off(registry, &addr).await?,
         Order::Backup => return Ok(OrderResult::Text(backups::write(control)?)),
         Order::Restore { backup, by_keys } => {
             return recovery::restore(control, Backup::parse(backup)?, by_keys, consent)
@@ -265,8 +265,8 @@ pub(crate) async fn execute(
 }
 
 /// Sends all slots and the Sentinels to a proxy, and lets it accept clients.
-async fn bring_online(members: &Members, proxy: &Proxy) -> Result<(), String> {
-    let control = &members.control;
+async fn bring_online(registry: &ProxyRegistry, proxy: &Proxy) -> Result<(), String> {
+    let control = &registry.control;
     let failed = |error| format!("the proxy {}: {error}", proxy.admin_addr);
     // ORDER: with its slots, the proxy connects to the primaries.
     self::expectations::send_first(control, proxy).await.map_err(failed)?;
@@ -275,7 +275,7 @@ async fn bring_online(members: &Members, proxy: &Proxy) -> Result<(), String> {
     crate::operations::placement::records::introduce(control, proxy).await;
     control.enroll(proxy, true).await.map_err(failed)?;
     codis_proxies::check_joining(control, proxy).await?;
-    let membership = members.departed.membership(&proxy.token).lock_owned().await;
+    let membership = registry.departed.membership(&proxy.token).lock_owned().await;
     control.check_current()?;
     known_proxy(control, &proxy.token)?;
     control.proxies.start(proxy).await.map_err(failed)?;
@@ -295,10 +295,10 @@ async fn drain_proxy(control: &Control, token: &str) -> Result<()> {
 }
 
 /// Stops a proxy and removes it from the product.
-async fn remove_proxy(members: &Members, token: &str, is_forced: bool) -> Result<()> {
-    let control = &members.control;
+async fn remove_proxy(registry: &ProxyRegistry, token: &str, is_forced: bool) -> Result<()> {
+    let control = &registry.control;
     let proxy = known_proxy(control, token)?;
-    let _membership = members.departed.membership(token).lock_owned().await;
+    let _membership = registry.departed.membership(token).lock_owned().await;
     let stopped = control.proxies.shut_down(&proxy).await;
     let is_lost = stopped.is_err();
     if let Err(error) = stopped {
@@ -312,7 +312,7 @@ async fn remove_proxy(members: &Members, token: &str, is_forced: bool) -> Result
             "proxy" => &proxy.admin_addr, "error" => error);
     }
     control.change(|_| Ok(vec![ProductChange::RemoveProxy(token.to_owned())])).await?;
-    departures::forget(members, &proxy).await?;
+    departures::forget(registry, &proxy).await?;
     control.leases.forget(token).await.map_err(DashboardError::Store)?;
     if is_lost {
         close_connections(control, &proxy).await;
