@@ -86,7 +86,7 @@ pub(crate) enum DashboardCommand {
 /// Import groups and slots of a Codis 1.9, Codis 2.0 or RebornDB product
 ///
 /// Reads the product from ZooKeeper and sends it to a running dashboard. The old proxies continue to serve. The old
-/// dashboard must be stopped. docs/switching/import.md describes the change-over.
+/// dashboard must be stopped. docs/switching/import-product.md describes the change-over.
 #[derive(Args)]
 pub(crate) struct ImportArgs {
     /// ZooKeeper with the old product, `host:port,host:port`
