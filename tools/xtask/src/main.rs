@@ -5,6 +5,7 @@
 mod format;
 mod gen_commands;
 mod gen_docs;
+mod gen_rules;
 mod repository;
 mod tidy;
 
@@ -27,6 +28,8 @@ enum Task {
     GenCommands(gen_commands::Options),
     /// Writes `docs/reference/commands.md` from the command table.
     GenDocs(gen_docs::Options),
+    /// Writes `docs/internals/rules.md` from the comments and documents that state numbered rules.
+    GenRules,
     /// Checks the repository's own rules, which other tools do not check.
     Tidy,
 }
@@ -36,6 +39,7 @@ fn main() -> anyhow::Result<()> {
         Task::Format => format::run(),
         Task::GenCommands(options) => gen_commands::run(&options),
         Task::GenDocs(options) => gen_docs::run(&options),
+        Task::GenRules => gen_rules::run(),
         Task::Tidy => tidy::run(),
     }
 }

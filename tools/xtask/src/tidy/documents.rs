@@ -7,7 +7,7 @@ use super::source::Kind;
 use super::source::Source;
 use super::source::Token;
 use super::source::Tree;
-use crate::gen_docs;
+use crate::{gen_docs, gen_rules};
 
 /// The structures that the admin API returns, by file.
 const ANSWERS: [(&str, &[&str]); 2] = [
@@ -42,6 +42,15 @@ pub(super) fn check(tree: &Tree) -> Result<Vec<Finding>> {
         }
     }
     findings.extend(commands(tree.text("docs/reference/commands.md")?));
+    if tree.text(gen_rules::PATH)? != gen_rules::expected(tree.texts()) {
+        let what = "run `cargo xtask gen-rules`".to_owned();
+        findings.push(Finding {
+            path: gen_rules::PATH.to_owned(),
+            line: 1,
+            rule: "documents",
+            what,
+        });
+    }
     Ok(findings)
 }
 
