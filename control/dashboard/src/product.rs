@@ -131,7 +131,7 @@ pub enum ProductChange {
     Access(ClientAccess),
 }
 
-/// See the module.
+/// The state of a product: its slots, groups, proxies and Sentinels.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Product {
     /// All slots, in order.

@@ -183,7 +183,8 @@ impl Product {
     pub(crate) fn activities(&self) -> BTreeSet<Activity> {
         let mut all = self.reserved.clone();
         for slot in &self.slots {
-            let (source, target) = (slot.group_id, slot.action.target_id);
+            let source = slot.group_id;
+            let target = slot.action.target_id;
             all.extend(match slot.action.state {
                 ActionState::Nothing => None,
                 ActionState::Pending => Some(Activity::Move),
@@ -222,7 +223,7 @@ impl Product {
         obstacle.map_or(Ok(()), |activity| Err(Refusal::Busy(activity)))
     }
 
-    /// The same for the operations that these changes begin.
+    /// Refuses changes that begin an operation which has to wait.
     pub(crate) fn admit_changes(&self, changes: &[ProductChange]) -> Result<(), Refusal> {
         let mut begun = Vec::from_iter(changes.iter().filter_map(|change| self.begun_by(change)));
         begun.dedup();

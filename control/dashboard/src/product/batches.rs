@@ -77,7 +77,7 @@ impl Product {
             .action
             .options
             .get("slots_at_once")
-            .and_then(|it| usize::try_from(it.as_u64()?).ok());
+            .and_then(|count| usize::try_from(count.as_u64()?).ok());
         let limit = if is_pending(first) { requested.unwrap_or(slots_max) } else { usize::MAX };
         let is_same = |slot: &Slot| {
             way(slot) == way(first)

@@ -20,19 +20,21 @@ use super::{Batch, Product, ProductChange, Refusal, is_promoting};
 
 /// Holds slots for a switch, or releases them. Proxies lock slots that are held.
 pub(crate) fn set_held(product: &mut Product, slots: &[u16], is_held: bool) {
-    match is_held {
-        true => product.held.extend(slots),
-        false => product.held.retain(|slot| !slots.contains(slot)),
+    if is_held {
+        product.held.extend(slots);
+    } else {
+        product.held.retain(|slot| !slots.contains(slot));
     }
 }
 
 /// All slots of a group that wait for their migration with the same options as a batch, by target.
 pub(crate) fn pending_batches(product: &Product, like: &Batch) -> Vec<Batch> {
-    let (source, first) = (like.source, like.slots.first().and_then(|id| product.slot(*id).ok()));
+    let source = like.source;
+    let first = like.slots.first().and_then(|id| product.slot(*id).ok());
     let mut targets: BTreeMap<u16, Vec<u16>> = BTreeMap::new();
     for slot in product.slots.iter().filter(|slot| slot.group_id == source) {
         if slot.action.state == ActionState::Pending
-            && first.is_none_or(|it| it.action.options == slot.action.options)
+            && first.is_none_or(|first| first.action.options == slot.action.options)
         {
             targets.entry(slot.action.target_id).or_default().push(slot.id);
         }
@@ -119,8 +121,8 @@ pub(super) fn check_no_leftovers(slot: &Slot, group: u16) -> Result<(), Refusal>
         return Ok(());
     }
     Err(Refusal::new(format!(
-        "group {group} has outdated keys of slot {}, which are being deleted: try again later. To keep the rest of them, take \
-         the slot offline first",
+        "group {group} has outdated keys of slot {}, which are being deleted: try again later. \
+         To keep the rest of them, take the slot offline first",
         slot.id
     )))
 }

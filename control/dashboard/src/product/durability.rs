@@ -13,7 +13,7 @@ use super::{Product, ProductChange, Refusal};
 /// See [`DurabilityForm::peers`].
 const PEERS_MAX: usize = 16;
 
-/// See the module.
+/// The mode for durable writes of a product, and the in-sync sets of its groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Durability {
     /// When writes are acknowledged.
@@ -63,7 +63,8 @@ impl Durability {
             let form = of_proxy.iter().find(|form| form.primary == primary)?;
             let mut joining = form.awaited.clone();
             let members = RunIds::from([joining.remove_entry(primary)?]);
-            let (refusals, is_resumed) = (form.refusals.clone(), form.is_protected);
+            let refusals = form.refusals.clone();
+            let is_resumed = form.is_protected;
             Some((group.id, InSyncSet { members, joining, refusals, is_resumed, version: 0 }))
         };
         Self { sets: product.groups().filter_map(set).collect(), ..Self::of(mode) }
@@ -109,7 +110,7 @@ impl Durability {
             .servers
             .iter()
             .skip(1)
-            .map(|it| &it.addr)
+            .map(|server| &server.addr)
             .filter(move |addr| members.contains_key(*addr))
     }
 }
@@ -140,7 +141,10 @@ impl Product {
     }
 
     pub(crate) fn awaited(&self, group: u16) -> Option<AwaitedGroup> {
-        let group = self.group(group).filter(|_| !self.durability.mode.is_off())?;
+        if self.durability.mode.is_off() {
+            return None;
+        }
+        let group = self.group(group)?;
         let InSyncSet { members: mut awaited, joining, refusals, .. } =
             self.durability.set_of(group.id);
         awaited.extend(joining);
@@ -168,7 +172,8 @@ impl Product {
         group: u16,
         successor: &str,
     ) -> Option<ProductChange> {
-        let (mut next, mut set) = (self.durability.clone(), self.durability.set_of(group));
+        let mut next = self.durability.clone();
+        let mut set = self.durability.set_of(group);
         set.members.remove(self.primary(group)?)?;
         let is_last = next.mode == DurabilityMode::Strict && set.members.keys().eq([successor]);
         next.replace(group, set);
@@ -181,7 +186,7 @@ impl Product {
         mut changes: Vec<ProductChange>,
     ) -> Result<Vec<ProductChange>, Refusal> {
         if self.durability.mode.is_off()
-            && !changes.iter().any(|it| matches!(it, ProductChange::Durability(_)))
+            && !changes.iter().any(|change| matches!(change, ProductChange::Durability(_)))
         {
             return Ok(changes);
         }
@@ -194,14 +199,17 @@ impl Product {
                 "this needs `durability off`"
             };
             return Err(Refusal::new(format!(
-                "a product cannot have both Sentinels and durable writes, because Sentinels may promote a replica that is not in sync: {remedy}"
+                "a product cannot have both Sentinels and durable writes, because Sentinels \
+                 may promote a replica that is not in sync: {remedy}"
             )));
         }
         let mut kept = next.durability.clone();
         for (id, set) in &mut kept.sets {
             for ids in [&mut set.members, &mut set.joining] {
                 ids.retain(|addr, _| {
-                    next.group(*id).is_some_and(|it| it.servers.iter().any(|one| one.addr == *addr))
+                    next.group(*id).is_some_and(|group| {
+                        group.servers.iter().any(|server| server.addr == *addr)
+                    })
                 });
             }
         }

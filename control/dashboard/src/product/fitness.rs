@@ -271,9 +271,11 @@ fn as_successor(
     let mut flaws = Vec::new();
     if (1..needed_at_limit).contains(&own.memory.limit) && is_stricter {
         let wanted = theirs.map_or(0, |theirs| theirs.memory.limit);
-        let command = match theirs.filter(|_| has_other_policy && wanted <= own.memory.limit) {
-            Some(theirs) => format!("maxmemory-policy {}", theirs.policy),
-            None => format!("maxmemory {wanted}"),
+        let command = match theirs {
+            Some(theirs) if has_other_policy && wanted <= own.memory.limit => {
+                format!("maxmemory-policy {}", theirs.policy)
+            }
+            _ => format!("maxmemory {wanted}"),
         };
         flaws.push(Flaw::new(
             ProblemKind::SmallServer,
@@ -323,7 +325,8 @@ fn no_room_for_slots(Server { addr, state }: Server<'_>, bytes: u64) -> Option<F
     Some(Flaw::warning(
         ProblemKind::SmallServer,
         format!(
-            "{addr} has room for {}, and would {}: its share of the keys is about {}. Raise its maxmemory",
+            "{addr} has room for {}, and would {}: its share of the keys is about {}. Raise \
+             its maxmemory",
             megabytes(room),
             Overflow::of(&state.profile).text(),
             megabytes(bytes)
@@ -339,7 +342,8 @@ fn other_software(
         format!("after a promotion of the newer server {other}, {addr} cannot load its snapshots")
     } else if state.is_linked() && !state.format.reads(primary.format) {
         format!(
-            "{other} is older than {addr}, may refuse its commands, and cannot synchronize again after a long interruption"
+            "{other} is older than {addr}, may refuse its commands, and cannot synchronize \
+             again after a long interruption"
         )
     } else if state.software.may_refuse(&primary.software) {
         format!(
@@ -353,7 +357,8 @@ fn other_software(
 
 /// Keys keep their deadlines, so they expire by the clock of whichever server is the primary.
 fn other_clock(server: Server<'_>, primary: Server<'_>) -> Option<Flaw> {
-    let (own, theirs) = (&server.state.profile, &primary.state.profile);
+    let own = &server.state.profile;
+    let theirs = &primary.state.profile;
     let (difference, effect, severity) = match own.clock_lead_over(theirs) {
         Some(lead) => (lead, "early", Severity::Loss),
         None => (theirs.clock_lead_over(own)?, "late", Severity::Warning),
@@ -371,14 +376,16 @@ fn other_clock(server: Server<'_>, primary: Server<'_>) -> Option<Flaw> {
 
 /// The settings of another server that its clients would miss.
 fn other_settings(server: Server<'_>, other: Server<'_>) -> Vec<Flaw> {
-    let (own, theirs) = (&server.state.profile, &other.state.profile);
+    let own = &server.state.profile;
+    let theirs = &other.state.profile;
     let higher = |own: Option<u64>, theirs: Option<u64>| {
         theirs.filter(|theirs| own.is_some_and(|own| own < *theirs))
     };
     let has_other_policy =
         (own.memory.evicts || theirs.memory.evicts) && own.policy != theirs.policy;
+    let missed_events = if own.has_events_of(theirs) { None } else { theirs.events.as_ref() };
     let differences = [
-        theirs.events.as_ref().filter(|_| !own.has_events_of(theirs)).map(|events| {
+        missed_events.map(|events| {
             (
                 "publishes fewer keyspace events than",
                 format!("send CONFIG SET notify-keyspace-events {events} to it"),
@@ -448,10 +455,12 @@ enum Overflow {
 
 impl Overflow {
     fn of(profile: &Profile) -> Self {
-        match profile.memory.evicts {
-            true if profile.policy.starts_with("volatile") => Self::EvictsVolatile,
-            true => Self::Evicts,
-            false => Self::Refuses,
+        if !profile.memory.evicts {
+            Self::Refuses
+        } else if profile.policy.starts_with("volatile") {
+            Self::EvictsVolatile
+        } else {
+            Self::Evicts
         }
     }
 

@@ -37,7 +37,8 @@ impl Product {
 }
 
 fn form(product: &Product, slot: &Slot, proxy: &Proxy) -> SlotForm {
-    let (source, target) = (slot.group_id, slot.action.target_id);
+    let source = slot.group_id;
+    let target = slot.action.target_id;
     let on_primary = |group: u16| SlotForm {
         locked: is_held(product, group),
         ..served_by(product, slot.id, group)

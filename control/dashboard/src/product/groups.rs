@@ -117,7 +117,8 @@ impl Product {
             .any(|one| one.addr.starts_with(TLS_SCHEME) != addr.starts_with(TLS_SCHEME))
         {
             return Err(Refusal::new(format!(
-                "either all servers of group {id} begin with `{TLS_SCHEME}`, or none. With `backend_tls`, none has to"
+                "either all servers of group {id} begin with `{TLS_SCHEME}`, or none. With \
+                 `backend_tls`, none has to"
             )));
         }
         group.servers.push(GroupServer {
@@ -138,7 +139,8 @@ impl Product {
         if place == 0 {
             if group.servers.len() > 1 {
                 let text = format!(
-                    "{addr} is the primary of group {id}: promote a replica first, or drain the group"
+                    "{addr} is the primary of group {id}: promote a replica first, or drain \
+                     the group"
                 );
                 return Err(Refusal::new(text));
             }
@@ -228,7 +230,8 @@ fn check_unused(product: &Product, id: u16) -> Result<(), Refusal> {
     let used = product.slots.iter().find(|slot| slot.group_id == id || slot.action.target_id == id);
     match used {
         Some(slot) => Err(Refusal::new(format!(
-            "group {id} has slots, such as slot {}: drain it, which migrates its slots and removes it",
+            "group {id} has slots, such as slot {}: drain it, which migrates its slots and \
+             removes it",
             slot.id
         ))),
         None => Ok(()),

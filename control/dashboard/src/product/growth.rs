@@ -42,7 +42,10 @@ impl Growth {
             after.saturating_sub(*before) / end.saturating_duration_since(*start).as_secs().max(1)
         }));
         slopes.sort_unstable();
-        slopes.get(slopes.len() / 2).copied().filter(|_| self.0.len() >= POINTS_MIN)
+        if self.0.len() < POINTS_MIN {
+            return None;
+        }
+        slopes.get(slopes.len() / 2).copied()
     }
 }
 

@@ -44,8 +44,8 @@ fn check_part_of(product: &Product, new: &Product) -> Result<(), Refusal> {
         new.groups().map(|group| (group.id, addrs(group))).collect();
     if let Some(group) = product.groups().find(|one| known.get(&one.id) != Some(&addrs(one))) {
         let text = format!(
-            "the product is not empty: it has group {}, which the import would change; use another name for the \
-             product, or remove its groups",
+            "the product is not empty: it has group {}, which the import would change; use \
+             another name for the product, or remove its groups",
             group.id
         );
         return Err(Refusal::new(text));

@@ -77,8 +77,8 @@ pub(crate) fn check_migrations(product: &Product, id: u16, cause: Cause) -> Resu
         Cause::Planned => product.admit(Operation::PlannedPromotion(id)),
         Cause::Lost | Cause::Dead | Cause::Swapped if !slots_at_risk(product, id).is_empty() => {
             Err(Refusal::new(format!(
-                "slots migrate from group {id}, and its replica may have outdated copies of keys that have \
-             moved: start the primary again, or promote with force"
+                "slots migrate from group {id}, and its replica may have outdated copies of \
+                 keys that have moved: start the primary again, or promote with force"
             )))
         }
         _ => Ok(()),

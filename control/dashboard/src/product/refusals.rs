@@ -117,7 +117,10 @@ enum FullSync {
 impl RefusalRecord {
     /// Of a primary, or of a server that is seen for the first time. `None` before Redis 6, and while it loads.
     pub(crate) fn new(state: &ServerState) -> Option<Self> {
-        let count = state.refused_commands.filter(|_| !state.is_loading)?;
+        if state.is_loading {
+            return None;
+        }
+        let count = state.refused_commands?;
         Some(Self { run_id: state.run_id.clone(), count, ..Self::default() })
     }
 
@@ -158,14 +161,17 @@ impl RefusalRecord {
     ) -> Option<bool> {
         let mut of_modules = 0_u64;
         let mut also_on_primary = 0_u64;
-        for (module, count) in state.module_errors.iter().filter(|_| !self.may_refuse) {
-            let earlier = self.failed_commands.get(module);
-            let new = growth(*count, earlier.copied().unwrap_or(0));
-            // A silent primary has had at least the errors that were compared with it.
-            let of_primary = primary.map_or(earlier, |primary| primary.module_errors.get(module));
-            of_modules = of_modules.saturating_add(new);
-            also_on_primary =
-                also_on_primary.saturating_add(new.min(of_primary.copied().unwrap_or(0)));
+        if !self.may_refuse {
+            for (module, count) in &state.module_errors {
+                let earlier = self.failed_commands.get(module);
+                let new = growth(*count, earlier.copied().unwrap_or(0));
+                // A silent primary has had at least the errors that were compared with it.
+                let of_primary =
+                    primary.map_or(earlier, |primary| primary.module_errors.get(module));
+                of_modules = of_modules.saturating_add(new);
+                also_on_primary =
+                    also_on_primary.saturating_add(new.min(of_primary.copied().unwrap_or(0)));
+            }
         }
         let is_comparable = primary.is_some_and(|primary| {
             primary.history == state.history && primary.offset >= state.offset

@@ -33,8 +33,9 @@ pub(crate) const PORT_MISMATCH_FIELD: &str = "keyway_port_mismatch";
 pub(crate) const PARKED: &str = "127.0.0.1:0";
 
 /// What dashboards, proxies, replicas, monitoring and subscribers send to a server. None of it changes a key.
-const HARMLESS_COMMANDS: &str = "acl auth client cluster command config dbsize echo exists ft._list get hello info keys lastsave latency \
-    memory module ping psubscribe psync pttl publish pubsub readonly replconf replicaof role scan script select slaveof slowlog \
+const HARMLESS_COMMANDS: &str = "acl auth client cluster command config dbsize echo exists \
+    ft._list get hello info keys lastsave latency memory module ping psubscribe psync pttl \
+    publish pubsub readonly replconf replicaof role scan script select slaveof slowlog \
     spublish ssubscribe subscribe time ttl type wait";
 const CHILD_FIELDS: [&str; 3] =
     ["rdb_bgsave_in_progress", "aof_rewrite_in_progress", "module_fork_in_progress"];
@@ -104,7 +105,7 @@ impl SnapshotFormat {
     }
 }
 
-/// See the module.
+/// What a server reports in INFO about its data and its replication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ServerState {
     /// Identifies the process.
@@ -164,15 +165,16 @@ pub(crate) struct ServerState {
 impl ServerState {
     pub(crate) fn of(info: &ServerInfo) -> Self {
         let number = |name: &str| info.get(name)?.parse::<u64>().ok();
-        let seconds =
-            |name: &str| number(name).filter(|it| *it < DOWN_SECONDS_MAX).map(Duration::from_secs);
+        let seconds = |name: &str| {
+            number(name).filter(|count| *count < DOWN_SECONDS_MAX).map(Duration::from_secs)
+        };
         let is = |name: &str, value: &str| info.get(name).is_some_and(|found| found == value);
         let is_up = is("master_link_status", "up");
         let link = is("role", "slave").then(|| ReplicaLink {
             primary: followed(info).unwrap_or_default(),
             is_up,
             is_syncing: is("master_sync_in_progress", "1"),
-            idle_for: seconds("master_last_io_seconds_ago").filter(|_| is_up),
+            idle_for: if is_up { seconds("master_last_io_seconds_ago") } else { None },
             down_for: if is_up {
                 Some(Duration::ZERO)
             } else {
@@ -181,8 +183,9 @@ impl ServerState {
         });
         let run_id = info.get("run_id").cloned().unwrap_or_default();
         let id = info.get("master_replid").cloned();
-        let old_offset = number("slave_repl_offset").filter(|_| id.is_none());
+        let old_offset = if id.is_none() { number("slave_repl_offset") } else { None };
         let branch = info.get("master_replid2").zip(number("second_repl_offset"));
+        let aof_size = if is("aof_enabled", "1") { number("aof_current_size") } else { None };
         Self {
             uptime: seconds("uptime_in_seconds").unwrap_or_default(),
             keys: key_count(info),
@@ -205,14 +208,13 @@ impl ServerState {
                 .and_then(|first| first.checked_sub(1)),
             priority: number("slave_priority").unwrap_or(100),
             possible_writes: possible_writes(info),
-            aof_bytes: number("aof_current_size")
-                .filter(|_| is("aof_enabled", "1"))
+            aof_bytes: aof_size
                 .map(|bytes| bytes.saturating_add(number("aof_buffer_length").unwrap_or(0))),
             aof_base: number("aof_base_size"),
             is_rewriting: is("aof_rewrite_in_progress", "1") || is("aof_rewrite_scheduled", "1"),
             persistence: Persistence::of(info),
             has_child: CHILD_FIELDS.into_iter().any(|name| is(name, "1")),
-            loading_bytes: number("loading_total_bytes").filter(|_| is("loading", "1")),
+            loading_bytes: if is("loading", "1") { number("loading_total_bytes") } else { None },
             format: SnapshotFormat::of(info),
             software: Software::of(info),
             refused_commands: number(REFUSALS_FIELD),
@@ -278,7 +280,7 @@ pub(crate) fn followed(info: &ServerInfo) -> Option<String> {
 }
 
 fn with_scheme(info: &ServerInfo, addr: &str) -> String {
-    let scheme = info.get(SCHEME_FIELD).filter(|_| addr != PARKED);
+    let scheme = if addr == PARKED { None } else { info.get(SCHEME_FIELD) };
     format!("{}{addr}", scheme.map_or("", String::as_str))
 }
 

@@ -48,7 +48,8 @@ impl Product {
     pub fn request_migrations(&self, slots: &[(u16, u16)]) -> Result<Vec<ProductChange>, Refusal> {
         self.admit(Operation::Move)?;
         let last = self.slots.iter().map(|slot| slot.action.index).max().unwrap_or(0);
-        let (mut changes, mut seen) = (Vec::with_capacity(slots.len()), BTreeSet::new());
+        let mut changes = Vec::with_capacity(slots.len());
+        let mut seen = BTreeSet::new();
         for (index, (id, target)) in (last + 1..).zip(slots) {
             if !seen.insert(id) {
                 return Err(Refusal::new(format!("slot {id} is given twice")));
@@ -144,10 +145,10 @@ pub fn allow_eviction(product: &Product, slots: impl Iterator<Item = u16>) -> Ve
 }
 
 fn check_serving(product: &Product, group: u16) -> Result<(), Refusal> {
-    match product.existing_group(group)?.servers.is_empty() {
-        true => Err(Refusal::new(format!("group {group} has no server: add one first"))),
-        false => Ok(()),
+    if product.existing_group(group)?.servers.is_empty() {
+        return Err(Refusal::new(format!("group {group} has no server: add one first")));
     }
+    Ok(())
 }
 
 /// Slots as ranges. A long list ends with the number of all slots.

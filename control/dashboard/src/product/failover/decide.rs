@@ -22,29 +22,37 @@ use super::{Candidate, Comparison, PrimaryState, ReplicaState};
 /// After this time, a primary that has returned without its data may have writes of clients. An operator decides then.
 const IMPOSTOR_SECONDS_MAX: u64 = 60;
 
+/// Derives the candidate, the obstacle and the next steps of a group from what was observed.
 pub(super) fn decide(Observed { group, primary, replicas }: Observed<'_>) -> Comparison {
-    let latest = if primary == PrimaryState::Lost { group.latest_member() } else { None };
-    let candidate = match latest {
+    let has_lost_data = primary == PrimaryState::Lost;
+    let latest_member = if has_lost_data { group.latest_member() } else { None };
+    let candidate = match latest_member {
         Some(addr) => {
             let offset = group.coverage(addr).map_or(0, |coverage| coverage.offset);
             Ok(Candidate { addr: addr.to_owned(), offset })
         }
         None => group.choose(&primary),
     };
-    let has_candidate_restarted = latest.is_some()
+    let has_candidate_restarted = latest_member.is_some()
         || candidate.as_ref().is_ok_and(|best| group.has_acknowledged_writes_on_disk(&best.addr));
+
+    // Only these servers are offered as a remedy. The promotion of another one could hide
+    // acknowledged writes (W-3).
     let lossless = group.servers_where(|addr| {
-        let is_chosen = latest.is_none() && candidate.as_ref().is_ok_and(|best| best.addr == addr);
+        let is_chosen =
+            latest_member.is_none() && candidate.as_ref().is_ok_and(|best| best.addr == addr);
         (is_chosen && !group.may_have_new_writes(&primary))
-            || (primary == PrimaryState::Lost && addr != group.addr && group.has_all_keys(addr))
+            || (has_lost_data && addr != group.addr && group.has_all_keys(addr))
     });
+
     let obstacle = group.obstacle(&primary);
     let successor = if obstacle.is_none() { candidate.as_ref().ok() } else { None };
     let has_ended = successor.is_some_and(|successor| group.may_replace_early(&primary, successor));
     let steps = group.steps(&primary, &replicas, successor, has_ended);
 
     let servers = group.situation.group.servers.iter();
-    let coverages = servers.filter_map(|one| Some((one.addr.clone(), group.coverage(&one.addr)?)));
+    let coverages =
+        servers.filter_map(|server| Some((server.addr.clone(), group.coverage(&server.addr)?)));
     Comparison {
         coverages: coverages.collect(),
         current: group.servers_where(|addr| group.currency(addr).is_ok()),
@@ -77,14 +85,15 @@ impl Comparing<'_> {
         addrs.filter(|addr| condition(addr)).cloned().collect()
     }
 
-    /// The servers whose writes this one has.
+    /// The servers whose writes the server `own` has, each with the proof.
     fn proofs_of(&self, own: &str) -> BTreeMap<String, Proof> {
         let addrs = self.situation.group.servers.iter().map(|server| &server.addr);
         let others = addrs.filter(|other| *other != own);
         others.filter_map(|other| Some((other.clone(), self.prove(own, other)?))).collect()
     }
 
-    /// Whether each server that may have acknowledged writes is empty, or is proven to have none that this one lacks.
+    /// Whether each server that may have acknowledged writes is empty, or is proven to have
+    /// none that the server `own` lacks.
     fn has_all_keys(&self, own: &str) -> bool {
         let has_no_more = |other: &str| {
             self.state(other).is_some_and(|state| state.keys == 0)
@@ -111,23 +120,30 @@ impl Comparing<'_> {
             && state.possible_writes != Some(0)
     }
 
-    /// Why no replica takes over by itself.
+    /// Why no replica takes over by itself. `None`: the candidate may.
     fn obstacle(&self, primary: &PrimaryState) -> Option<Obstacle> {
         let policy = self.situation.policy;
+        // A restore gives the primary other data on purpose. A failover would undo it.
         if self.lineage().restores_until.is_some() {
             return Some(Obstacle::Restore);
         }
         if *primary != PrimaryState::Lost {
             return policy.obstacle_if_dead.clone();
         }
-        let since = self.lineage().impostor.as_ref().map_or(0, |impostor| impostor.time);
-        let is_old =
-            self.lineage().run_id.is_empty() || self.situation.now > since + IMPOSTOR_SECONDS_MAX;
+        if let Some(obstacle) = &policy.obstacle_if_lost {
+            return Some(obstacle.clone());
+        }
+
+        // The primary is back without its data, and clients may have written to it since.
+        // A failover would discard those writes, so an operator decides.
+        let is_process_unknown = self.lineage().run_id.is_empty();
+        let returned_at = self.lineage().impostor.as_ref().map_or(0, |impostor| impostor.time);
+        let has_run_long = self.situation.now > returned_at + IMPOSTOR_SECONDS_MAX;
         let has_keys = self.state(self.addr).is_some_and(|state| state.keys > 0);
-        policy.obstacle_if_lost.clone().or_else(|| {
-            let is_open = self.lineage().run_id.is_empty() || (is_old && has_keys);
-            is_open.then_some(Obstacle::NewWrites)
-        })
+        if is_process_unknown || (has_run_long && has_keys) {
+            return Some(Obstacle::NewWrites);
+        }
+        None
     }
 
     /// The server that has most of the keys which the serving primary has lost.

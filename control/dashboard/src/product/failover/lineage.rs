@@ -186,7 +186,8 @@ impl fmt::Display for RestartLoss {
         let Self { addr, keys_before, keys_after, .. } = self;
         write!(
             f,
-            "the primary {addr} has lost data and continues without it: it had {keys_before} keys, and came back with {keys_after}"
+            "the primary {addr} has lost data and continues without it: it had {keys_before} \
+             keys, and came back with {keys_after}"
         )
     }
 }
@@ -273,7 +274,10 @@ impl Lineage {
             Some(Coverage { offset: offset.min(end), has_diverged: offset > end, has_own_writes })
         };
         // A server that loads a snapshot has deleted its keys, but still reports their history.
-        let own = state.history.as_ref().filter(|_| !state.is_loading)?;
+        if state.is_loading {
+            return None;
+        }
+        let own = state.history.as_ref()?;
         within(own, state.offset).or_else(|| {
             let branch = state.branch.as_ref()?;
             within(&branch.id, branch.offset)
@@ -366,7 +370,10 @@ impl Lineage {
         let even = |addr: &String| {
             self.servers.get(addr).filter(|known| !known.has_uneven_files)?.file_sizes
         };
-        let Some(own) = even(&heir.addr).filter(|_| heir.is_planned) else { return Vec::new() };
+        if !heir.is_planned {
+            return Vec::new();
+        }
+        let Some(own) = even(&heir.addr) else { return Vec::new() };
         let sizes = |addr: &String| {
             if *addr == self.primary { Some(own.swapped()) } else { own.beside(even(addr)?) }
         };

@@ -28,7 +28,7 @@ struct Unanswered {
     last: Instant,
 }
 
-/// See the module.
+/// Since when one server has not answered each of the observers.
 #[derive(Clone, Debug, Default)]
 pub struct Silence {
     observers: BTreeMap<String, Unanswered>,
@@ -49,7 +49,8 @@ impl Silence {
         let mut before = std::mem::take(&mut self.observers);
         let last = self.last_round.replace(sent);
         #[cfg(feature = "sim")]
-        let last = last.filter(|_| !crate::sim::has_defect(crate::sim::Defect::CountedSuspension));
+        let last =
+            if crate::sim::has_defect(crate::sim::Defect::CountedSuspension) { None } else { last };
         if last.is_some_and(|last| sent.duration_since(last) > ROUND_MAX) {
             before.clear();
         }

@@ -44,8 +44,8 @@ pub(super) fn old_snapshot(Server { addr, state }: Server<'_>) -> Option<Flaw> {
 
 pub(super) fn failed_rewrite(Server { addr, state }: Server<'_>) -> Option<Flaw> {
     let text = format!(
-        "{addr} has failed to rewrite its append-only file. After a full synchronization, that file \
-         has old keys until a rewrite succeeds: its log has the reason"
+        "{addr} has failed to rewrite its append-only file. After a full synchronization, that \
+         file has old keys until a rewrite succeeds: its log has the reason"
     );
     state.profile.has_failed_rewrite.then(|| Flaw::warning(ProblemKind::FailingDisk, text))
 }

@@ -35,7 +35,9 @@ impl Product {
             is_free && groups.insert(id, addr.clone()).is_none()
         };
         let is_unused = |id: u16| self.primary(id).is_none();
-        open.retain(|(addr, _)| !self.group_of_server(addr).is_some_and(|it| take(it.id, addr)));
+        open.retain(|(addr, _)| {
+            !self.group_of_server(addr).is_some_and(|group| take(group.id, addr))
+        });
         open.retain(|(addr, label)| !((is_own || is_unused(*label)) && take(*label, addr)));
         let mut free =
             (1..).map_while(GroupId::new).map(GroupId::number).filter(|id| is_unused(*id));
@@ -66,7 +68,9 @@ impl Product {
             };
             let server = |addr: &String| {
                 let mut known = self.groups().flat_map(|group| &group.servers);
-                let datacenter = known.find(|it| it.addr == *addr).map(|it| it.datacenter.clone());
+                let datacenter = known
+                    .find(|server| server.addr == *addr)
+                    .map(|server| server.datacenter.clone());
                 GroupServer {
                     addr: addr.clone(),
                     datacenter: datacenter.unwrap_or_default(),

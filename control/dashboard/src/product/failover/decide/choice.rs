@@ -35,6 +35,24 @@ pub struct Candidate {
     pub offset: u64,
 }
 
+/// How good a successor a replica is. The lowest rank wins, and an earlier field outweighs all
+/// later ones.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// A replica that has refused commands lacks writes, whatever its offset says.
+    has_refused: bool,
+    /// The highest offset loses the fewest writes.
+    offset: Reverse<u64>,
+    /// As a primary, it would evict keys or refuse writes.
+    would_lose: bool,
+    is_maintained: bool,
+    priority: u64,
+    /// It is in another data center than the old primary.
+    is_distant: bool,
+    /// Its position in the group, which breaks a tie.
+    place: usize,
+}
+
 impl Comparing<'_> {
     /// The best replica, or the reason why none can take over.
     pub(crate) fn choose(&self, primary: &PrimaryState) -> Result<Candidate, String> {
@@ -42,11 +60,13 @@ impl Comparing<'_> {
             return Err("the group has no replica".to_owned());
         }
         let datacenter = self.situation.group.servers.first().map(|first| &first.datacenter);
-        let (mut possible, mut reasons) = (Vec::new(), Vec::new());
+        let mut possible = Vec::new();
+        let mut reasons = Vec::new();
         for (place, replica) in self.others.iter().enumerate() {
             let addr = &replica.addr;
             let state = match (self.situation.observation)(addr) {
-                // Otherwise, a new leader would choose the fastest one.
+                // A new leader must not promote the replica that answers first: a slower one may
+                // have more writes.
                 Observation::Unasked => return Err(format!("{addr} has not been asked yet")),
                 Observation::Silent(_) => {
                     reasons.push(format!("{addr} does not answer"));
@@ -54,41 +74,39 @@ impl Comparing<'_> {
                 }
                 Observation::Answer(state) => state,
             };
-            // INVARIANT F-2.
+            // INVARIANT F-2. A primary that feeds a replica is alive, and may have clients.
+            // Replacing it would give the group two primaries.
             if *primary != PrimaryState::Lost && self.has_contact(addr, state) {
                 return Err(format!("it still sends data to its replica {addr}"));
             }
-            match self.rank(replica, state) {
+            match self.check_eligible(replica, state) {
                 Ok(offset) => {
-                    let is_distant = Some(&replica.datacenter) != datacenter;
-                    let is_maintained = self.situation.maintained.contains(addr);
-                    possible.push((
-                        (
-                            self.lineage().has_refused(addr),
-                            Reverse(offset),
-                            would_lose(state),
-                            is_maintained,
-                            state.priority,
-                            is_distant,
-                            place,
-                        ),
-                        addr,
-                    ));
+                    let rank = Rank {
+                        has_refused: self.lineage().has_refused(addr),
+                        offset: Reverse(offset),
+                        would_lose: would_lose(state),
+                        is_maintained: self.situation.maintained.contains(addr),
+                        priority: state.priority,
+                        is_distant: Some(&replica.datacenter) != datacenter,
+                        place,
+                    };
+                    possible.push((rank, addr));
                 }
                 Err(reason) => reasons.push(format!("{addr} {reason}")),
             }
         }
-        let best = possible.into_iter().min_by_key(|(rank, _)| *rank);
-        let best =
-            best.map(|((_, Reverse(offset), ..), addr)| Candidate { addr: addr.clone(), offset });
-        best.ok_or_else(|| format!("no replica can take over by itself: {}", reasons.join(", ")))
+        let Some((rank, addr)) = possible.into_iter().min_by_key(|(rank, _)| *rank) else {
+            return Err(format!("no replica can take over by itself: {}", reasons.join(", ")));
+        };
+        let Reverse(offset) = rank.offset;
+        Ok(Candidate { addr: addr.clone(), offset })
     }
 
-    /// Whether a replica has received data of the primary since that was silent.
+    /// Whether a replica has received data from the primary since the primary fell silent.
     fn has_contact(&self, addr: &str, state: &ServerState) -> bool {
         let silent_for = self.situation.policy.dead_for.unwrap_or_default();
         let idle_for = state.link.as_ref().and_then(|link| link.idle_for);
-        let is_chained = self.others.iter().any(|one| state.follows(&one.addr));
+        let is_chained = self.others.iter().any(|other| state.follows(&other.addr));
         let is_replica = state.follows(self.addr) || (self.coverage(addr).is_some() && !is_chained);
         let is_recent = |idle_for: Duration| {
             // A full primary is silent to all new connections, however healthy it is. So it gets the time for its next PING.
@@ -110,33 +128,39 @@ impl Comparing<'_> {
         state.link.is_none() && self.recent().is_some_and(|last| last.offset() > accepted)
     }
 
-    /// The offset of a replica that can take over.
-    fn rank(&self, server: &GroupServer, state: &ServerState) -> Result<u64, String> {
-        // INVARIANT I-9. The primary may have started with it, and then needs no failover.
+    /// Returns the offset of a replica that may take over, or the reason why it may not.
+    fn check_eligible(&self, server: &GroupServer, state: &ServerState) -> Result<u64, String> {
+        // INVARIANT I-9. A replica that has restarted with all writes on its disk waits first:
+        // the primary may have restarted at the same time, and then needs no failover.
         let has_waited = state.uptime >= RETURN_PATIENCE;
         let offset = if has_waited && self.has_acknowledged_writes_on_disk(&server.addr) {
             0
         } else {
+            // A replica that was behind (F-3) or is not in sync (I-2) would lose writes.
             let offset = self.currency(&server.addr)?;
             self.check_in_sync(&server.addr, state)?;
             offset
         };
+
         let has_refused = self.lineage().has_refused(&server.addr);
-        // Migrations have not waited for it.
         let is_heir = self.lineage().heir.as_ref().is_some_and(|heir| heir.addr == server.addr);
         let has_all = self.recent().is_some_and(|last| offset >= last.offset());
         let has_enough = has_all || has_refused || self.situation.members.is_some();
-        if !(is_synced(server) || is_heir || (has_enough && !self.situation.is_migrating)) {
+        // Migrations do not wait for a replica that is not marked as synchronized, so it may
+        // lack keys that have moved.
+        let may_lack_mark = has_enough && !self.situation.is_migrating;
+        if !(is_synced(server) || is_heir || may_lack_mark) {
             return Err("has not finished its synchronization".to_owned());
         }
         if self.situation.members.is_none() && self.is_left_behind(&server.addr, state, offset) {
             return Err("lacks the writes since its last promotion was given up".to_owned());
         }
-        if self.state(self.addr).is_some_and(|primary| primary.is_loading)
-            && !self.is_caught_up(&server.addr)
-        {
+        // The promotion of a replica that lags would discard the newer data in the primary's file.
+        let is_primary_loading = self.state(self.addr).is_some_and(|primary| primary.is_loading);
+        if is_primary_loading && !self.is_caught_up(&server.addr) {
             return Err("may have older data than the primary is loading".to_owned());
         }
+        // With this priority, the operator has ruled out its promotion.
         if state.priority == 0 {
             return Err("has the priority 0".to_owned());
         }

@@ -10,6 +10,7 @@ use crate::product::failover::{Candidate, PrimaryState};
 use crate::product::server_state::ServerState;
 
 impl Comparing<'_> {
+    /// Whether the process of the primary has ended, and waiting for its restart would gain nothing.
     pub(super) fn may_replace_early(&self, primary: &PrimaryState, candidate: &Candidate) -> bool {
         self.situation.policy.is_refusing
             && *primary == PrimaryState::Silent
@@ -17,16 +18,21 @@ impl Comparing<'_> {
             && self.restart_saves_nothing(candidate)
     }
 
+    /// Whether a replica is still connected to the primary, which then has not ended.
+    ///
     /// INVARIANT F-24. The idle time of a link has only whole seconds, so F-2 cannot see this.
     fn is_fed_by_primary(&self, state: &ServerState) -> bool {
         #[cfg(feature = "sim")]
         if crate::sim::has_defect(crate::sim::Defect::TrustedRefusal) {
             return false;
         }
-        state.is_linked() && !self.others.iter().any(|one| state.follows(&one.addr))
+        state.is_linked() && !self.others.iter().any(|other| state.follows(&other.addr))
     }
 
-    /// INVARIANT F-25. With durable writes, the candidate has all of them, and a restarted primary would yield to it.
+    /// Whether a restart of the primary would bring back no write that the candidate lacks.
+    ///
+    /// INVARIANT F-25. With durable writes, the candidate has all of them, and
+    /// a restarted primary would yield to it.
     fn restart_saves_nothing(&self, candidate: &Candidate) -> bool {
         #[cfg(feature = "sim")]
         if crate::sim::has_defect(crate::sim::Defect::UnawaitedFile) {

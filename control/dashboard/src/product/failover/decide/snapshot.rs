@@ -8,7 +8,9 @@ use crate::product::failover::observe::Comparing;
 use crate::product::failover::{Observation, PrimaryState, RoleStep};
 
 impl Comparing<'_> {
-    /// `steps` show the servers that answer, and are at risk.
+    /// Whether the primary is about to overwrite a replica that may have more data than it has.
+    ///
+    /// A replica that answers is at risk if `steps` park it.
     pub(super) fn is_snapshot_harmful(&self, primary: &PrimaryState, steps: &[RoleStep]) -> bool {
         let Some(state) = self.state(self.addr) else { return false };
         if state.replicas.iter().all(|(_, is_online)| *is_online) {
@@ -25,7 +27,7 @@ impl Comparing<'_> {
                 || (may_have_more && is_unknown(addr))
         };
         let standing = |addr| self.lineage().server(addr).standing;
-        let mut others = self.others.iter().map(|one| &one.addr);
+        let mut others = self.others.iter().map(|other| &other.addr);
         match primary {
             // It may list a replica under another address than the product has.
             PrimaryState::Lost | PrimaryState::Undecided => {

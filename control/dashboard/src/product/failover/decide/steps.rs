@@ -14,7 +14,9 @@ use crate::product::refusals::RefusalRecord;
 use crate::product::server_state::{PARKED, ServerState};
 
 impl Comparing<'_> {
-    /// `successor`: the candidate, if it may take over by itself.
+    /// The next steps of a group: first those of its replicas, then those of its primary.
+    ///
+    /// `successor` is the candidate, if it may take over by itself.
     pub(super) fn steps(
         &self,
         primary: &PrimaryState,
@@ -24,36 +26,29 @@ impl Comparing<'_> {
     ) -> Vec<RoleStep> {
         let policy = self.situation.policy;
         let is_dead = policy.dead_for.is_some() || has_ended;
-        let successor = successor.filter(|_| is_dead || *primary == PrimaryState::Lost);
-        // A primary that answers again is only replaced without a loss, so its successor has to catch up.
-        let is_linked = |it: &&Candidate| self.state(&it.addr).is_some_and(ServerState::is_linked);
-        let successor = successor.filter(|it| *primary != PrimaryState::Serving || is_linked(it));
+        let needs_successor = is_dead || *primary == PrimaryState::Lost;
+        let successor = match successor {
+            Some(candidate) if needs_successor && self.can_catch_up(primary, candidate) => {
+                Some(candidate)
+            }
+            _ => None,
+        };
         // A dead primary may restart at any time, also during its failover.
         let may_restart = is_dead && policy.repairs_roles;
         let mut steps = Vec::new();
         for (server, (addr, verdict)) in self.others.iter().zip(replicas) {
             let Some(state) = self.state(addr) else { continue };
-            // INVARIANT F-13.
-            let is_at_risk = match primary {
-                PrimaryState::Serving => {
-                    matches!(verdict, ReplicaState::OnlyCopy | ReplicaState::TooOld)
-                }
-                PrimaryState::Lost | PrimaryState::Undecided => true,
-                // Before Redis 4.0, a parked replica forgets its offset.
-                PrimaryState::Silent if may_restart => state.history.is_some(),
-                // Nothing shows that another server has its data.
-                PrimaryState::Silent | PrimaryState::Unasked | PrimaryState::Demoted(_) => {
-                    let mut servers = self.situation.group.servers.iter();
-                    policy.repairs_roles && !servers.any(|one| state.follows(&one.addr))
-                }
-            };
+            // INVARIANT F-13. A replica that connects to a primary without the data would load
+            // its snapshot, and so delete what may be the last copy. Parking prevents that.
+            let is_at_risk = self.is_at_risk(primary, state, verdict, may_restart);
             let is_released = self.lineage().server(addr).standing == Standing::Released;
             if is_at_risk && self.is_exposed(addr) && !is_released {
                 steps.push(RoleStep::Park(addr.clone()));
             }
             if !self.is_promoting() {
                 steps.extend(self.replica_steps(server, state, verdict));
-                // Clients use the primary meanwhile, which has other data.
+                // Without a failover, clients write to the primary that has lost its data. They
+                // must not read other data from this replica.
                 if *primary == PrimaryState::Lost
                     && successor.is_none()
                     && server.replica_group
@@ -66,7 +61,8 @@ impl Comparing<'_> {
         if self.is_promoting() {
             return steps;
         }
-        // It follows another server, and may have writes of that one.
+        // The primary follows another server, and may have writes of that server. The next
+        // synchronization would overwrite them.
         if *primary == PrimaryState::Lost && self.is_exposed(self.addr) {
             steps.push(RoleStep::Park(self.addr.to_owned()));
         }
@@ -82,6 +78,37 @@ impl Comparing<'_> {
             _ => {}
         }
         steps
+    }
+
+    /// A primary that answers again is only replaced without a loss. For that, the candidate needs
+    /// a connection over which it can catch up.
+    fn can_catch_up(&self, primary: &PrimaryState, candidate: &Candidate) -> bool {
+        *primary != PrimaryState::Serving
+            || self.state(&candidate.addr).is_some_and(ServerState::is_linked)
+    }
+
+    /// Whether the next synchronization of a replica may delete keys that no other server has.
+    fn is_at_risk(
+        &self,
+        primary: &PrimaryState,
+        replica: &ServerState,
+        verdict: &ReplicaState,
+        may_primary_restart: bool,
+    ) -> bool {
+        match primary {
+            PrimaryState::Serving => {
+                matches!(verdict, ReplicaState::OnlyCopy | ReplicaState::TooOld)
+            }
+            PrimaryState::Lost | PrimaryState::Undecided => true,
+            // Before Redis 4.0, a parked replica forgets its offset.
+            PrimaryState::Silent if may_primary_restart => replica.history.is_some(),
+            // If it follows a server outside of the group, nothing shows that this server has its data.
+            PrimaryState::Silent | PrimaryState::Unasked | PrimaryState::Demoted(_) => {
+                let mut servers = self.situation.group.servers.iter();
+                self.situation.policy.repairs_roles
+                    && !servers.any(|server| replica.follows(&server.addr))
+            }
+        }
     }
 
     /// Whether a server would replace its data with whatever the server that it follows has next.
@@ -101,7 +128,8 @@ impl Comparing<'_> {
         state: &ServerState,
         verdict: &ReplicaState,
     ) -> Vec<RoleStep> {
-        let (addr, now) = (&server.addr, server.action.state);
+        let addr = &server.addr;
+        let old_mark = server.action.state;
         if matches!(
             verdict,
             ReplicaState::Following | ReplicaState::Incomplete | ReplicaState::Refusing
@@ -110,15 +138,17 @@ impl Comparing<'_> {
             return vec![RoleStep::Refill(addr.clone())];
         }
         let has_data = self.coverage(addr).is_some_and(|coverage| !coverage.has_diverged);
-        let is_requested = matches!(now, SyncState::Pending | SyncState::SyncedFailed);
-        let follows = matches!(verdict, ReplicaState::Astray(_) | ReplicaState::Disconnected)
+        let is_requested = matches!(old_mark, SyncState::Pending | SyncState::SyncedFailed);
+        let should_follow = matches!(verdict, ReplicaState::Astray(_) | ReplicaState::Disconnected)
             && (self.situation.policy.repairs_roles || is_requested || state.follows(PARKED));
         let mark = match verdict {
             ReplicaState::Following | ReplicaState::Behind if !is_synced(server) => {
                 SyncState::Synced
             }
             // Nobody has requested its synchronization, and proxies do not read from a primary.
-            _ if now == SyncState::Nothing && state.link.is_none() && !follows => now,
+            _ if old_mark == SyncState::Nothing && state.link.is_none() && !should_follow => {
+                old_mark
+            }
             ReplicaState::Incomplete
             | ReplicaState::Refusing
             | ReplicaState::OnlyCopy
@@ -139,11 +169,18 @@ impl Comparing<'_> {
             {
                 SyncState::Syncing
             }
-            _ => now,
+            _ => old_mark,
         };
-        let mark = (mark != now).then(|| RoleStep::Mark(addr.clone(), mark));
-        let permit = if follows { self.permit(addr, state) } else { None };
-        mark.into_iter().chain(permit.map(RoleStep::Follow)).collect()
+
+        let mut steps = Vec::new();
+        if mark != old_mark {
+            steps.push(RoleStep::Mark(addr.clone(), mark));
+        }
+        // Following replaces the data of the server. Without a permit, that may lose keys (W-3).
+        if should_follow && let Some(permit) = self.permit(addr, state) {
+            steps.push(RoleStep::Follow(permit));
+        }
+        steps
     }
 
     /// Whether a connected replica has restarted with doubtful data, and can load a snapshot instead.

@@ -21,8 +21,10 @@ impl Comparing<'_> {
                 .or_else(|| self.coverage_before_restart(addr, state));
         }
         // Without a replication id: the process has followed the accepted primary, and no other one since.
-        let (known, link) = (self.lineage().server(addr), state.link.as_ref()?);
-        let is_other = self.state(self.addr).is_some_and(|one| one.run_id != self.lineage().run_id);
+        let known = self.lineage().server(addr);
+        let link = state.link.as_ref()?;
+        let is_other =
+            self.state(self.addr).is_some_and(|primary| primary.run_id != self.lineage().run_id);
         let has_data = (known.standing, &known.run_id) == (Standing::Copy, &state.run_id)
             && (link.primary == self.addr || link.primary == PARKED)
             && !(link.is_syncing || (link.is_up && is_other));

@@ -12,7 +12,8 @@ use crate::product::server_state::ServerState;
 impl Comparing<'_> {
     /// Adapts the lineage to changes of the group.
     pub(super) fn follow_product(&mut self) {
-        let (addr, others) = (self.addr, self.others);
+        let addr = self.addr;
+        let others = self.others;
         if let Some(heir) = self.lineage.heir.take_if(|heir| heir.addr == addr) {
             self.lineage.inherit(heir);
         }
@@ -97,7 +98,8 @@ impl Comparing<'_> {
 
     /// Takes the last replication id of a primary that has stopped from a replica, if only that one still shows it.
     fn learn_unstored_id(&mut self) {
-        let (lineage, present) = (&self.lineage, self.state(self.addr));
+        let lineage = &self.lineage;
+        let present = self.state(self.addr);
         let is_new = lineage.primary.is_empty();
         let is_settled =
             lineage.primary == self.addr && lineage.heir.is_none() && lineage.impostor.is_none();

@@ -128,9 +128,9 @@ impl Comparing<'_> {
     fn serve(&mut self, state: &ServerState) -> PrimaryState {
         self.lineage.accept(self.addr, state);
         // A promotion that was given up may have detached its replica. After a loss, that is no copy any more.
-        let is_promoting = self.is_promoting();
-        if let Some(heir) =
-            self.lineage.heir.take_if(|_| !is_promoting).filter(|heir| heir.has_history)
+        if !self.is_promoting()
+            && let Some(heir) = self.lineage.heir.take()
+            && heir.has_history
             && self.lineage.server(&heir.addr).standing == Standing::Copy
         {
             self.lineage.set_standing(&heir.addr, Standing::Superseded);
