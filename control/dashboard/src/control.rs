@@ -155,7 +155,7 @@ impl Control {
         self.change_with(&[], plan).await
     }
 
-    /// The same for a single change.
+    /// Like [`Self::change`], for a plan with a single change.
     pub(crate) async fn change_one(
         &self,
         plan: impl FnOnce(&Product) -> Result<ProductChange, Refusal>,
@@ -163,7 +163,7 @@ impl Control {
         self.change(|product| Ok(vec![plan(product)?])).await.map(drop)
     }
 
-    /// The same for a change that may be unnecessary. Returns whether it was made.
+    /// Like [`Self::change`], for a change that may be unnecessary. Returns whether it was made.
     pub(crate) async fn change_if(
         &self,
         plan: impl FnOnce(&Product) -> Option<ProductChange>,
@@ -171,7 +171,7 @@ impl Control {
         Ok(!self.change(|product| Ok(Vec::from_iter(plan(product)))).await?.is_empty())
     }
 
-    /// The same, together with documents that the next leader needs for these changes.
+    /// Like [`Self::change`], but also stores documents that the next leader needs for the changes.
     pub(crate) async fn change_with(
         &self,
         documents: &[NewDocument],
@@ -192,7 +192,7 @@ impl Control {
         self.confirm_term_after(|| Ok(())).await
     }
 
-    /// The same after a step during which no change is being stored.
+    /// Like [`Self::confirm_term`], but first runs `step` while no change is being stored.
     pub(crate) async fn confirm_term_after(
         &self,
         step: impl FnOnce() -> Result<(), Refusal>,
@@ -259,7 +259,7 @@ impl Control {
         self.report_result(action, None).await;
     }
 
-    /// The same if it may have failed.
+    /// Like [`Self::report`], for an action that may have failed with `error`.
     pub(crate) async fn report_result(&self, action: String, error: Option<String>) {
         self.note(EventReport {
             user: OWN_NAME.to_owned(),

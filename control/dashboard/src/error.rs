@@ -34,7 +34,8 @@ pub enum DashboardError {
     Server(String),
     /// No dashboard reaches the coordinator, with the reason.
     #[error(
-        "no contact with the coordinator, so nothing was changed: {0}; proxies still serve their clients"
+        "no contact with the coordinator, so nothing was changed: {0}; proxies still serve \
+         their clients"
     )]
     CoordinatorLost(String),
     /// No dashboard is the leader at the moment.

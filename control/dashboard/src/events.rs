@@ -26,7 +26,7 @@ pub struct RequestCounts {
     pub failed: u64,
 }
 
-/// See the module.
+/// The event log of a product: who requested which change, and the result.
 #[derive(Default)]
 pub(crate) struct Events {
     last: RefCell<VecDeque<EventReport>>,

@@ -264,8 +264,9 @@ impl Ha {
         if !self.settings.is_passive
             && let Some(proxy) = self.receivers.awaited(&self.api, &reported.online).await
         {
-            warn!(self.log, "a promotion waits for a registered proxy that does not answer, because Codis 1.9 \
-                would stop healthy proxies"; "group" => id, "proxy" => proxy);
+            warn!(self.log, "a promotion waits for a registered proxy that does not answer, \
+                             because Codis 1.9 would stop healthy proxies";
+                "group" => id, "proxy" => proxy);
             return;
         }
         let unconfirmed = self.unconfirmed.borrow_mut().remove(&id);
@@ -321,7 +322,8 @@ impl Ha {
             done = match fences::remove_all(&self.api, addrs, &self.log).await {
                 Ok(()) => self.api.promote(group, &replica).await,
                 Err(reason) => Err(ChangeError::Other(format!(
-                    "stale fences: {}; {reason}; see docs/switching/codis1-2-reborn.md#stale-fences",
+                    "stale fences: {}; {reason}; see \
+                     docs/switching/codis1-2-reborn.md#stale-fences",
                     addrs.join(" ")
                 ))),
             };

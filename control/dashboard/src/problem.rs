@@ -28,7 +28,7 @@ pub struct Remedy {
     pub label: String,
     /// The arguments of `keyway admin`.
     pub command: String,
-    /// The same as an order.
+    /// The order that `command` stands for.
     pub order: Order,
 }
 

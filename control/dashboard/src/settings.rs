@@ -8,7 +8,7 @@ use coordinator::codis3::Dashboard;
 use net::Credentials;
 use routing::placement::RuleSet;
 
-/// See the module.
+/// The settings of a dashboard.
 #[derive(Clone, Debug)]
 pub struct DashboardSettings {
     /// The model of this dashboard, which names the product.

@@ -28,7 +28,7 @@ pub(crate) const ALARMED_PAUSE: Duration = Duration::from_millis(100);
 /// A primary without an answer for so long is a suspect: all observers are asked.
 const SUSPICION_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// See the module.
+/// Finds the primaries that do not answer.
 pub(crate) struct Detector {
     servers: Rc<Servers>,
     proxies: Rc<Proxies>,

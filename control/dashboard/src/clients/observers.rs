@@ -84,7 +84,8 @@ pub(crate) async fn ask_observers(
     ask_until(client, observers, addrs, ports, |_, _| false).await
 }
 
-/// The same for [`Answers::refuses_most`]. It waits for no observer that cannot change that.
+/// Like [`ask_observers`], but waits for no observer that cannot change the result of
+/// [`Answers::refuses_most`].
 pub(crate) async fn ask_for_refusals(
     client: &Rc<Proxies>,
     observers: Observers,
@@ -153,18 +154,21 @@ async fn ask_about(
     is_decided: impl Fn(&Answers) -> bool,
 ) -> Answers {
     let mut questions = JoinSet::new();
-    let (own, observer) = (query.clone(), client.observer.clone());
+    let own = query.clone();
+    let observer = client.observer.clone();
     questions
         .spawn_local(async move { (observers.own, Vote::Silent(own.answer(&observer).await)) });
     for addr in observers.dashboards {
-        let (client, query) = (Rc::clone(client), query.clone());
+        let client = Rc::clone(client);
+        let query = query.clone();
         questions.spawn_local(async move {
             let silent = client.silent_to_dashboard(&addr, &query).await;
             (addr, silent.map_or(Vote::Missing, Vote::Silent))
         });
     }
     for proxy in observers.proxies {
-        let (client, query) = (Rc::clone(client), query.clone());
+        let client = Rc::clone(client);
+        let query = query.clone();
         questions.spawn_local(async move {
             let silent = client.silent_to_proxy(&proxy, &query).await;
             (proxy.admin_addr, silent)

@@ -103,8 +103,8 @@ async fn check_stopped(coordinator: &dyn Coordinator, paths: &Paths) -> Result<(
         let node = coordinator.read(&path).await?;
         if node.is_some_and(|node| node.stat.lifetime == Lifetime::Session) {
             let text = format!(
-                "the dashboard of the old product runs ({path} exists) and could change it during the \
-                 change-over: stop it, its proxies continue to serve"
+                "the dashboard of the old product runs ({path} exists) and could change it \
+                 during the change-over: stop it, its proxies continue to serve"
             );
             return Err(Refusal::new(text).into());
         }
@@ -113,8 +113,9 @@ async fn check_stopped(coordinator: &dyn Coordinator, paths: &Paths) -> Result<(
     let path = paths.dashboard();
     if let Some(node) = coordinator.read(&path).await? {
         let text = format!(
-            "the dashboard of the old product runs or has crashed ({path} exists: {}): stop it with SIGTERM, its \
-             proxies continue to serve. If its process has ended, delete this node with the ZooKeeper shell",
+            "the dashboard of the old product runs or has crashed ({path} exists: {}): stop it \
+             with SIGTERM, its proxies continue to serve. If its process has ended, delete this \
+             node with the ZooKeeper shell",
             excerpt(&String::from_utf8_lossy(&node.data))
         );
         return Err(Refusal::new(text).into());
@@ -163,7 +164,8 @@ fn convert(
             }
             SlotStatus::PreMigrate | SlotStatus::Migrate => {
                 let text = format!(
-                    "slot {id} of the old product migrates to group {}: let its dashboard finish this first",
+                    "slot {id} of the old product migrates to group {}: let its dashboard \
+                     finish this first",
                     slot.group_id
                 );
                 return Err(Refusal::new(text));
@@ -189,8 +191,8 @@ fn in_order(group: u32, servers: &[Server]) -> Result<Vec<String>, Refusal> {
     let primaries = of(ServerType::Primary).count();
     if primaries != 1 {
         let text = format!(
-            "group {group} of the old product has {primaries} primaries, and needs exactly one: promote one of \
-             its servers there first"
+            "group {group} of the old product has {primaries} primaries, and needs exactly \
+             one: promote one of its servers there first"
         );
         return Err(Refusal::new(text));
     }

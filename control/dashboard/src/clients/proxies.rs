@@ -91,7 +91,7 @@ pub struct ProxyActivity {
     latency: Vec<serde_json::Value>,
     /// `None`: the reader may not see the names of keys.
     pub hot_keys: Option<Vec<serde_json::Value>>,
-    /// The same.
+    /// `None`: the reader may not see the slow requests, which name keys.
     pub slow_requests: Option<Vec<serde_json::Value>>,
 }
 
@@ -358,7 +358,7 @@ impl Proxies {
         let answer = timeout(READINESS_TIMEOUT, self.client(proxy).put(DISMISS_PATH, body)).await;
         let count = answer
             .map_err(|_| late(READINESS_TIMEOUT))
-            .and_then(|body| body.and_then(|it| parse(&it)).map_err(|it| it.to_string()));
+            .and_then(|body| body.and_then(|body| parse(&body)).map_err(|error| error.to_string()));
         count.map_err(|reason| format!("the proxy {}: {reason}", proxy.admin_addr))
     }
 

@@ -41,7 +41,7 @@ pub struct MonitoredGroup {
     pub group: u32,
     /// The address of the primary.
     pub addr: String,
-    /// The same with an IP address; `None` if its name cannot be resolved.
+    /// The IP address and port of the primary; `None` if its name cannot be resolved.
     pub(crate) endpoint: Option<SocketAddr>,
     /// The fields of the primary.
     pub primary: Fields,
@@ -128,7 +128,8 @@ pub(crate) async fn configure(
         let quorum = settings.sentinels.quorum.to_string();
         for (group, addr) in &wanted.primaries {
             let name = name_of(&settings.model.product_name, *group);
-            let (ip, port) = (addr.ip().to_string(), addr.port().to_string());
+            let ip = addr.ip().to_string();
+            let port = addr.port().to_string();
             if !known.contains_key(group) {
                 let monitor = [&name, &ip, &port, &quorum].map(String::as_bytes);
                 client

@@ -135,7 +135,7 @@ struct Contact {
     changing: Arc<Mutex<()>>,
 }
 
-/// See the module.
+/// The connections to the Redis servers of the groups, and their last answers.
 pub(crate) struct Servers {
     logins: Logins,
     /// Whether this dashboard sets `min-replicas-to-write`.
@@ -152,13 +152,12 @@ pub(crate) struct Servers {
 
 impl Servers {
     pub(crate) fn new(logins: Logins, limits_writes: bool) -> Self {
-        let (contacts, last, recents) = Default::default();
         Self {
             logins,
             limits_writes,
-            contacts,
-            last,
-            recents,
+            contacts: RefCell::default(),
+            last: RefCell::default(),
+            recents: RefCell::default(),
             answered: Notify::new(),
             owed_delays: RefCell::default(),
         }
@@ -205,7 +204,7 @@ impl Servers {
         answer
     }
 
-    /// The same for the rules. The error names the server.
+    /// Like [`Self::info`], but returns the fields that the rules use. The error names the server.
     pub(crate) async fn state(&self, addr: &str) -> Result<ServerState, String> {
         self.info(addr)
             .await
@@ -230,8 +229,8 @@ impl Servers {
         info: &ServerInfo,
         is_passing: impl FnOnce() -> bool,
     ) {
-        let (now, used) =
-            (Instant::now(), ServerMemory::of(|name| info.get(name).map(String::as_str)).used);
+        let now = Instant::now();
+        let used = ServerMemory::of(|name| info.get(name).map(String::as_str)).used;
         if self.contact(addr, |contact| contact.growth.is_due(now)) {
             let note = if is_passing() { Growth::restart } else { Growth::note };
             self.contact(addr, |contact| note(&mut contact.growth, now, used));
@@ -248,10 +247,12 @@ impl Servers {
         self.contact(addr, |contact| contact.settings = None);
     }
 
-    /// The same without a new check of its permissions.
+    /// Like [`Self::forget_settings`], but the permissions on the server are not checked again.
     pub(crate) fn expire_settings(&self, addr: &str) {
         self.contact(addr, |contact| {
-            contact.settings.iter_mut().for_each(|known| known.read = None);
+            if let Some(known) = &mut contact.settings {
+                known.read = None;
+            }
         });
     }
 

@@ -118,7 +118,7 @@ pub(crate) struct TermNode {
     pub(crate) number: u64,
 }
 
-/// See the module.
+/// Reads and writes one product in the coordinator.
 pub(crate) struct Store {
     coordinator: Arc<dyn Coordinator>,
     paths: Paths,
@@ -143,14 +143,13 @@ impl Store {
         term: TermNode,
         changes_max: usize,
     ) -> Self {
-        let (versions, generations) = (RefCell::default(), RefCell::default());
         Self {
             coordinator,
             paths,
             term,
             changes_max,
-            versions,
-            generations,
+            versions: RefCell::default(),
+            generations: RefCell::default(),
             damaged: RefCell::default(),
             formats: Cell::new([1; 3]),
             is_exclusive: false,
@@ -273,7 +272,8 @@ impl Store {
         self.supersede(changes, &[], documents).await
     }
 
-    /// The same for a product that supersedes the generations `accepted` of another store.
+    /// Stores changes and documents of a product that supersedes the generations `accepted` of
+    /// another store.
     pub(crate) async fn supersede(
         &self,
         changes: &[ProductChange],
@@ -288,9 +288,10 @@ impl Store {
         let nodes = nodes.chain(self.format_nodes(changes)?.into_iter().map(Ok));
         let nodes = nodes.chain(documents.map(|(name, data)| Ok((self.document(name)?, data))));
         let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
-        match nodes.len() > self.changes_max {
-            true => self.write_planned(nodes).await?,
-            false => self.write_nodes(nodes).await?,
+        if nodes.len() > self.changes_max {
+            self.write_planned(nodes).await?;
+        } else {
+            self.write_nodes(nodes).await?;
         }
         self.generations.replace(generations);
         self.formats.set(self.formats_after(changes));
@@ -348,7 +349,7 @@ impl Store {
         self.write_nodes(vec![(self.document(name)?, Some(data))]).await
     }
 
-    /// The same, also after a write that was reported as failed but has been executed.
+    /// Writes a document, also after a write that was reported as failed but has been executed.
     pub(crate) async fn overwrite_document(
         &self,
         name: Document,

@@ -67,8 +67,9 @@ pub(crate) async fn check_sources(
     for source in sources {
         if is_stock(control, source).await == Some(true) {
             return Err(Refusal::new(format!(
-                "the codis-proxy {} can only move keys from Codis servers, and {source} is none: its clients \
-                 would get errors. Replace it with a proxy of Keyway, or remove it",
+                "the codis-proxy {} can only move keys from Codis servers, and {source} is \
+                 none: its clients would get errors. Replace it with a proxy of Keyway, or \
+                 remove it",
                 addrs.join(", ")
             )));
         }
@@ -98,8 +99,9 @@ pub(crate) async fn check_joining(control: &Control, proxy: &Proxy) -> Result<()
         let Some(source) = control.primary_addr(group) else { continue };
         if uses_migrate || is_stock(control, &source).await == Some(true) {
             return Err(Refusal::new(format!(
-                "the codis-proxy {} can only move keys from Codis servers, and slots migrate from {source}: its \
-                 clients would get errors. Add it when the migrations have ended",
+                "the codis-proxy {} can only move keys from Codis servers, and slots migrate \
+                 from {source}: its clients would get errors. Add it when the migrations have \
+                 ended",
                 proxy.admin_addr
             )));
         }

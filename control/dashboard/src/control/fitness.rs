@@ -71,11 +71,12 @@ impl Control {
                 self.read(|product| product.group_of_server(addr)?.servers.first().cloned())?.addr;
             let (own, of_primary) = tokio::join!(self.examine(addr), self.examine(&primary));
             let Ok(state) = &own else { return Some(vec![Flaw::silent(addr)]) };
-            let role = match primary == *addr {
-                true => Role::Primary,
-                false => Role::Replica(
+            let role = if primary == *addr {
+                Role::Primary
+            } else {
+                Role::Replica(
                     of_primary.as_ref().ok().map(|state| Server { addr: &primary, state }),
-                ),
+                )
             };
             Some(flaws(Server { addr, state }, role, self.demands(0)))
         };

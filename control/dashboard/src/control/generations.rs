@@ -63,29 +63,29 @@ pub(crate) struct ProxyTable {
     access: ClientAccess,
     /// Empty if they are unknown.
     pub(crate) slots: Vec<SlotForm>,
-    /// The same.
+    /// The servers of each group. Empty if they are unknown.
     #[serde(default)]
     pub(crate) groups: Vec<GroupMembers>,
-    /// The same.
+    /// The servers for which durable writes wait, in each group. Empty if they are unknown.
     #[serde(default)]
     awaited: Vec<AwaitedGroup>,
 }
 
 impl ProxyTable {
     pub(crate) fn new(proxy: &Proxy, stats: &Stats, slots: Vec<SlotForm>) -> Self {
-        let (generation, sentinels) = (generation_of(stats), stats.sentinels.servers.clone());
+        let generation = generation_of(stats);
+        let sentinels = stats.sentinels.servers.clone();
+        let registration = stats.registration.as_ref();
         let placement =
-            stats.registration.as_ref().map(|it| it.placement.clone()).unwrap_or_default();
+            registration.map(|registered| registered.placement.clone()).unwrap_or_default();
         Self {
             proxy: proxy.clone(),
             generation,
             is_online: stats.online,
-            durability: stats
-                .registration
-                .as_ref()
-                .and_then(|it| it.durability)
+            durability: registration
+                .and_then(|registered| registered.durability)
                 .unwrap_or_default(),
-            access: stats.registration.as_ref().and_then(|it| it.access).unwrap_or_default(),
+            access: registration.and_then(|registered| registered.access).unwrap_or_default(),
             sentinels,
             placement,
             slots,
@@ -127,7 +127,11 @@ impl StoreCheck {
 
 /// The generation of a proxy's slots; the default for codis-proxies and earlier versions.
 pub(crate) fn generation_of(stats: &Stats) -> Generation {
-    stats.registration.as_ref().map(|it| it.joined.generation).unwrap_or_default()
+    stats
+        .registration
+        .as_ref()
+        .map(|registration| registration.joined.generation)
+        .unwrap_or_default()
 }
 
 /// The generation of the groups that a proxy keeps; `None` if it cannot keep them.
@@ -144,7 +148,8 @@ impl Control {
         let generations = self.store.generations();
         newer.retain(|_, table| !generations.includes(table.generation));
         self.store_check.newer.replace(newer);
-        let (proxies, seen) = (self.all_proxies(), Instant::now());
+        let proxies = self.all_proxies();
+        let seen = Instant::now();
         for (proxy, stats) in self.answering(proxies, SURVEY_TIMEOUT).await {
             // The result is in `store_check`.
             let _ = self.meet(&proxy, &stats).await;
@@ -245,16 +250,16 @@ impl Control {
         let _turn = self.turn.lock().await;
         let mut changes = self.read(plan)?;
         // The strictest known mode stays. The sets only stay if this store is the current one.
-        let mut mode = self
-            .newer_proxies()
-            .iter()
-            .fold(self.read(|it| it.durability().mode), |mode, it| mode.max(it.durability));
+        let stored_mode = self.read(|product| product.durability().mode);
+        let mut mode =
+            self.newer_proxies().iter().fold(stored_mode, |mode, table| mode.max(table.durability));
         changes.retain(|change| {
             let ProductChange::Durability(new) = change else { return true };
             mode = mode.max(new.mode);
             false
         });
-        let is_later = !accepted.iter().all(|it| self.store.generations().includes(*it));
+        let is_later =
+            !accepted.iter().all(|generation| self.store.generations().includes(*generation));
         let is_current = self.store_check.is_current() && !is_later;
         if self.store_check.is_current() {
             self.admit(Operation::Restore { is_later })?;
@@ -263,12 +268,12 @@ impl Control {
         let newest = self
             .newer_proxies()
             .into_iter()
-            .max_by_key(|it| (it.generation.epoch, it.generation.number));
-        changes.push(ProductChange::Access(newest.map(|it| it.access).unwrap_or_default()));
+            .max_by_key(|table| (table.generation.epoch, table.generation.number));
+        changes.push(ProductChange::Access(newest.map(|table| table.access).unwrap_or_default()));
         let mut next = self.read(Product::clone);
         next.apply(&changes);
         let kept = if is_current {
-            self.read(|it| it.durability().with_mode(mode))
+            self.read(|product| product.durability().with_mode(mode))
         } else {
             let newer = self.newer_proxies();
             let awaited = ProxyTable::best(newer.iter()).map(|table| table.awaited.as_slice());
@@ -288,7 +293,7 @@ impl Control {
         // Without its history, the next leader would accept a primary that has just restarted empty.
         self.read(|product| {
             let is_outdated = |id: &u16| !is_current || next.primary(*id) != product.primary(*id);
-            let groups = product.groups().map(|it| it.id);
+            let groups = product.groups().map(|group| group.id);
             obsolete.extend(groups.filter(is_outdated).map(Document::History));
         });
         let mut generations = self.store.generations();
@@ -343,14 +348,17 @@ impl Control {
             count => format!(" and {count} more"),
         };
         Some(format!(
-            "this dashboard is outdated, so it changes nothing and replaces no dead primary: its store is older \
-             than the slots of the proxies ({first}{others})"
+            "this dashboard is outdated, so it changes nothing and replaces no dead primary: \
+             its store is older than the slots of the proxies ({first}{others})"
         ))
     }
 
     /// Whether a proxy has an earlier generation, or the address of an earlier leader.
     pub(crate) fn is_behind(&self, stats: &Stats) -> bool {
-        stats.registration.as_ref().is_some_and(|it| it.joined != self.proxies.announced())
+        stats
+            .registration
+            .as_ref()
+            .is_some_and(|registration| registration.joined != self.proxies.announced())
     }
 
     /// Sends the current generation to a proxy that has the current slots: not every change updates slots.
@@ -400,7 +408,8 @@ impl Control {
     /// The servers on which proxies subscribe before any of them publishes there. In a planned promotion, that is only
     /// after the change of the role: as a replica, the successor would repeat the messages of the old primary.
     fn next_primaries(&self, product: &Product) -> Vec<String> {
-        let locked = product.groups().filter(|it| it.promoting.state == PromotingState::Prepared);
+        let locked =
+            product.groups().filter(|group| group.promoting.state == PromotingState::Prepared);
         let successors = locked.filter_map(|group| self.losses.successor(group.id));
         let promoted = product
             .groups()

@@ -27,7 +27,8 @@ pub(crate) struct Graces {
 impl Graces {
     /// The grace of a server; zero for most.
     pub(crate) fn of(&self, addr: &str) -> Duration {
-        let (expiries, now) = (self.expiries.borrow(), Instant::now());
+        let expiries = self.expiries.borrow();
+        let now = Instant::now();
         let valid = expiries.iter().filter(|((known, _), expiry)| known == addr && now < **expiry);
         valid.map(|((_, grace), _)| *grace).max().unwrap_or_default()
     }
@@ -38,7 +39,8 @@ impl Graces {
     }
 
     pub(crate) fn grant(&self, addr: &BackendAddr, bytes: u64, validity: Duration) {
-        let (mut expiries, now) = (self.expiries.borrow_mut(), Instant::now());
+        let mut expiries = self.expiries.borrow_mut();
+        let now = Instant::now();
         expiries.retain(|_, expiry| now < *expiry);
         expiries.insert((addr.to_string(), grace_for(bytes)), now + validity);
     }

@@ -58,7 +58,7 @@ pub(crate) fn require(consent: Consent, risk: String) -> Result<()> {
     Ok(())
 }
 
-/// The same for a step that may have no risk.
+/// Like [`require`], but a step without a risk needs no confirmation.
 pub(crate) fn check(consent: Consent, risk: Option<String>) -> Result<()> {
     risk.map_or(Ok(()), |risk| require(consent, risk))
 }
@@ -73,7 +73,7 @@ async fn census(addr: &str, context: &TransferContext) -> Option<KeyCensus> {
     KeyCensus::of(&addr.parse().ok()?, context, COUNT_TIME).await.ok()
 }
 
-/// The same for the primary of each group, by the placement rules of this product.
+/// Counts the keys on the primary of each group, by the placement rules of this product.
 async fn censuses(control: &Control, product: &Product) -> BTreeMap<u16, Option<KeyCensus>> {
     let placement = Placement::new(KEY_SPACE, &product.placement().rules);
     let context = TransferContext { placement, ..control.context() };

@@ -31,7 +31,8 @@ pub(super) async fn fill(
     slots: &[u16],
     patience: Patience,
 ) -> Result<(), String> {
-    let (client, failover) = (&control.proxies, control.settings.failover);
+    let client = &control.proxies;
+    let failover = control.settings.failover;
     let forms = &control.read(|product| product.forms(slots, proxy));
     let next_number = || control.next_update();
     if failover.mode != FailoverMode::On || patience.cut_off_after.is_some() {

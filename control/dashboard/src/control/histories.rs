@@ -64,7 +64,8 @@ pub(crate) fn compare_groups(
     control: &Control,
     policy: impl Fn(&Group) -> Option<Policy>,
 ) -> BTreeMap<u16, Comparison> {
-    let (last, recents) = (control.servers.last(), control.servers.recents());
+    let last = control.servers.last();
+    let recents = control.servers.recents();
     let lineages = control.histories.lineages.borrow();
     let maintained = control.maintained.borrow().keys().cloned().collect();
     let run_id = |addr: &str| {
@@ -150,7 +151,9 @@ pub(crate) async fn update(
 /// What the event log says of a change.
 fn event(before: &Lineage, after: &Lineage) -> Option<String> {
     let addr = &after.primary;
-    if let Some(loss) = after.loss.as_ref().filter(|_| after.loss != before.loss) {
+    if after.loss != before.loss
+        && let Some(loss) = &after.loss
+    {
         return Some(loss.to_string());
     }
     if after.impostor.is_some() && after.impostor != before.impostor {
@@ -163,7 +166,8 @@ fn event(before: &Lineage, after: &Lineage) -> Option<String> {
         .values()
         .any(|one| one.covered_file.as_ref().is_some_and(|file| file.has_deletions));
     let doubt = if is_rough {
-        ". Expired keys hide the exact size of its file, so it is unknown whether it has its last writes: only replicas with the same number of keys follow by themselves"
+        ". Expired keys hide the exact size of its file, so it is unknown whether it has its \
+         last writes: only replicas with the same number of keys follow by themselves"
     } else {
         ""
     };
@@ -190,7 +194,10 @@ pub(crate) fn expected_primaries(control: &Control) -> BTreeMap<String, String> 
     };
     control.read(|product| {
         let is_on = is_guarded(control, product) && control.may_act();
-        product.groups().filter(|_| is_on).filter_map(expected).collect()
+        if !is_on {
+            return BTreeMap::new();
+        }
+        product.groups().filter_map(expected).collect()
     })
 }
 

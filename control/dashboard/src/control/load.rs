@@ -51,7 +51,8 @@ impl Control {
     pub(crate) async fn slot_requests(&self) -> SlotRequests {
         let proxies = self.all_proxies();
         let answers = join_all(proxies.iter().map(|proxy| self.proxies.slot_requests(proxy))).await;
-        let (mut runs, mut activity) = (BTreeSet::new(), BTreeMap::new());
+        let mut runs = BTreeSet::new();
+        let mut activity = BTreeMap::new();
         let mut sums = vec![0_u64; usize::from(KEY_SPACE.slot_count())];
         for answer in answers.into_iter().flatten() {
             activity.extend(answer.activity);

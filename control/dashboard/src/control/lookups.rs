@@ -16,7 +16,7 @@ impl Control {
         self.read(|product| product.primary(group).map(str::to_owned))
     }
 
-    /// The same as an address.
+    /// The current primary of a group, as a parsed address.
     pub(crate) fn primary_addr(&self, group: u16) -> Option<BackendAddr> {
         self.read(|product| product.primary(group)?.parse().ok())
     }
@@ -54,11 +54,12 @@ impl Control {
         self.context_between(0, 0)
     }
 
-    /// The same with the name of the connections that move keys between two groups.
+    /// Like [`Self::context`], with the name of the connections that move keys between two groups.
     pub(crate) fn context_between(&self, source: u16, target: u16) -> TransferContext {
         let product_name = &self.settings.model.product_name;
         let logins = self.settings.logins.clone();
-        let (low, high) = (source.min(target), source.max(target));
+        let low = source.min(target);
+        let high = source.max(target);
         TransferContext {
             run_ids: transfer::RunIds::new(),
             placement: self.read(|product| Placement::new(KEY_SPACE, &product.placement().rules)),

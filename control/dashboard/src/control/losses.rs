@@ -72,7 +72,7 @@ impl FailoverRecord {
     }
 }
 
-/// See the module.
+/// The records of failovers, with the writes that each has lost.
 #[derive(Default)]
 pub(crate) struct Losses {
     records: RefCell<Vec<FailoverRecord>>,
@@ -118,10 +118,11 @@ pub(crate) async fn begin(
 ) -> Result<()> {
     discard(control, group).await?;
     let lineage = control.histories.of(group);
-    let coverage = lineage
-        .coverage(replica)
-        .filter(|_| !lineage.has_refused(addr))
-        .map(|coverage| coverage.offset);
+    let coverage = if lineage.has_refused(addr) {
+        None
+    } else {
+        lineage.coverage(replica).map(|coverage| coverage.offset)
+    };
     // Otherwise, its offset says nothing about the group's data.
     let known = coverage.or_else(|| replica.history.is_none().then_some(replica.offset));
     let loss = known.and_then(|offset| {
@@ -152,7 +153,7 @@ pub(crate) async fn begin(
     } else {
         has_all_on_disk()
     };
-    let loss = loss.filter(|_| !is_in_sync);
+    let loss = if is_in_sync { None } else { loss };
     let record = FailoverRecord {
         time: now(),
         group,
@@ -191,7 +192,9 @@ pub(crate) async fn report(control: &Control, group: u16) -> Result<()> {
             FailoverRecord { time: now(), stage: Stage::Reported, ..records.remove(place) };
         records.push(record.clone());
         let oldest = records.iter().position(|record| record.stage != Stage::Pending);
-        if let Some(oldest) = oldest.filter(|_| records.len() > RECORDS_MAX) {
+        if records.len() > RECORDS_MAX
+            && let Some(oldest) = oldest
+        {
             records.remove(oldest);
         }
         Some(record)
@@ -206,7 +209,8 @@ pub(crate) async fn report(control: &Control, group: u16) -> Result<()> {
     if !slots.is_empty() {
         loss = format!("{loss}; in the migrating slots {slots}, older keys may be lost, too");
     }
-    warn!(control.log, "failover"; "group" => group, "old" => &old, "new" => &new, "result" => &loss);
+    warn!(control.log, "failover";
+        "group" => group, "old" => &old, "new" => &new, "result" => &loss);
     let event = format!("failover of group {group} from {old} to {new}: {loss}");
     control.report(event).await;
     Ok(())
@@ -250,9 +254,10 @@ pub(crate) async fn correct(control: &Control, group: u16) -> Result<()> {
         let Some(FailoverRecord { old, lost_bytes, is_exact, .. }) = corrected.await? else {
             continue;
         };
-        let result = match is_exact {
-            true => format!("{lost_bytes} bytes of its writes were not replicated and are lost"),
-            false => "it may have restarted, so its last writes are unknown".to_owned(),
+        let result = if is_exact {
+            format!("{lost_bytes} bytes of its writes were not replicated and are lost")
+        } else {
+            "it may have restarted, so its last writes are unknown".to_owned()
         };
         warn!(control.log, "an old primary has returned"; "server" => &old, "result" => &result);
         control.report(format!("the old primary {old} has returned: {result}")).await;

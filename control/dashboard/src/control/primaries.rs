@@ -60,7 +60,8 @@ impl Control {
         }
         if !has_data() {
             return Err(format!(
-                "the primary {addr} may not have the data of group {group}: solve the problem of this group first"
+                "the primary {addr} may not have the data of group {group}: solve the problem \
+                 of this group first"
             ));
         }
         Ok(Process { addr, run_id: state.run_id, branch: state.branch })

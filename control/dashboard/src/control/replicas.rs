@@ -59,7 +59,8 @@ impl Control {
         let mut awaited = self.awaited_replicas(group, Side::Source);
         if self.settings.failover.mode != FailoverMode::On {
             let lineage = self.histories.of(group);
-            let is_current = |addr: &str| lineage.servers.get(addr).is_some_and(|it| !it.is_behind);
+            let is_current =
+                |addr: &str| lineage.servers.get(addr).is_some_and(|server| !server.is_behind);
             let has_current = self.read(|product| followers(product, group).any(is_current));
             awaited.candidates = has_current.then(|| self.candidates(group)).flatten();
         }
@@ -104,11 +105,10 @@ impl Control {
                 sleep(SET_PAUSE).await;
             }
             // Another leader may have added members.
-            match self.may_act() && self.primary(group) == primary {
-                true => Ok(()),
-                false => Err(format!(
-                    "group {group} has got another primary, or the product another leader"
-                )),
+            if self.may_act() && self.primary(group) == primary {
+                Ok(())
+            } else {
+                Err(format!("group {group} has got another primary, or the product another leader"))
             }
         }
     }
@@ -128,9 +128,10 @@ pub(crate) async fn have_all(
             .state(primary)
             .await
             .ok()
-            .filter(|it| run_id.is_none_or(|id| *id == it.run_id))?;
+            .filter(|state| run_id.is_none_or(|id| *id == state.run_id))?;
         for (addr, id) in servers.iter().filter(|(addr, _)| *addr != primary) {
-            let follows = |it: &ServerState| it.run_id == *id && it.replicates(primary, &goal);
+            let follows =
+                |state: &ServerState| state.run_id == *id && state.replicates(primary, &goal);
             while control.servers.state(addr).await.ok().filter(follows)?.offset < goal.offset {
                 sleep(OFFSET_PAUSE).await;
             }

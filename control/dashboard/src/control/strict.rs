@@ -20,13 +20,15 @@ fn is_strict(control: &Control) -> bool {
 
 /// The members of a group whose writes depend on them.
 fn needed_members(control: &Control, group: u16) -> Option<RunIds> {
-    let is_needed = is_strict(control) && control.read(|it| it.used_groups().contains(&group));
+    let is_needed =
+        is_strict(control) && control.read(|product| product.used_groups().contains(&group));
     is_needed.then(|| control.read(|product| product.durability().set_of(group).members))
 }
 
 /// Before a server is taken out of use.
 pub(crate) async fn check_spare(control: &Control, group: u16, addr: &str) -> Result<(), Refusal> {
-    let members = needed_members(control, group).filter(|it| it.len() > 1 && it.contains_key(addr));
+    let members = needed_members(control, group)
+        .filter(|members| members.len() > 1 && members.contains_key(addr));
     let Some(members) = members else { return Ok(()) };
     let mut others = Vec::from_iter(members.into_keys());
     // A member that has just died is still in the set.
@@ -34,12 +36,13 @@ pub(crate) async fn check_spare(control: &Control, group: u16, addr: &str) -> Re
     others.retain(|other| {
         other != addr && (silent.contains_key(addr) || !silent.contains_key(other))
     });
-    match others.len() > 1 {
-        true => Ok(()),
-        false => Err(Refusal::new(format!(
-            "without {addr}, group {group} has no in-sync replica, and its writes are refused: add a replica, or run `durability on` first"
-        ))),
+    if others.len() > 1 {
+        return Ok(());
     }
+    Err(Refusal::new(format!(
+        "without {addr}, group {group} has no in-sync replica, and its writes are refused: add \
+         a replica, or run `durability on` first"
+    )))
 }
 
 /// Before a planned promotion. The set of a new primary that was no member begins without replicas.
@@ -50,27 +53,31 @@ pub(crate) async fn check_successor(
 ) -> Result<(), Refusal> {
     let joined = async {
         while needed_members(control, group)
-            .is_some_and(|it| it.len() > 1 && !it.contains_key(addr))
+            .is_some_and(|members| members.len() > 1 && !members.contains_key(addr))
         {
             control.changed.notified().await;
         }
     };
-    match timeout(JOIN_TIMEOUT, joined).await.is_ok() {
-        true => Ok(()),
-        false => Err(Refusal::new(format!(
-            "{addr} is not in sync, so writes would be refused after its promotion: wait until it is, or run `durability on` first"
-        ))),
+    if timeout(JOIN_TIMEOUT, joined).await.is_ok() {
+        return Ok(());
     }
+    Err(Refusal::new(format!(
+        "{addr} is not in sync, so writes would be refused after its promotion: wait until it \
+         is, or run `durability on` first"
+    )))
 }
 
 /// Before keys move one by one. From then on, the target takes the writes of their slots.
 pub(crate) fn check_target(control: &Control, group: u16) -> Result<(), Refusal> {
-    match !is_strict(control)
-        || control.read(|it| it.awaited(group)).is_none_or(|it| it.is_protected)
-    {
-        true => Ok(()),
-        false => Err(Refusal::new(format!(
-            "group {group} has no in-sync replica, so it would refuse the writes of these slots: they move when it has one"
-        ))),
+    if !is_strict(control) {
+        return Ok(());
     }
+    let awaited = control.read(|product| product.awaited(group));
+    if awaited.is_none_or(|awaited| awaited.is_protected) {
+        return Ok(());
+    }
+    Err(Refusal::new(format!(
+        "group {group} has no in-sync replica, so it would refuse the writes of these slots: \
+         they move when it has one"
+    )))
 }

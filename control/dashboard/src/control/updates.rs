@@ -30,7 +30,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) const LOCK: Patience =
     Patience { limit: LOCK_TIMEOUT, cut_off_after: None, give_up_after: Some(LOCK_TIMEOUT) };
 
-/// The same if the server of the slots does not answer.
+/// The timeout for locking slots whose server does not answer.
 const LOCK_OF_LOST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for other updates. A proxy waits for the requests in flight, up to its `fill_timeout`.
@@ -73,7 +73,8 @@ impl Control {
         if let Err(error) = self.fill_within(slots, patience, lease_limit).await {
             self.apply(old);
             if let Err(second) = self.fill(slots).await {
-                warn!(self.log, "slots stay locked on a proxy until it answers"; "error" => %second);
+                warn!(self.log, "slots stay locked on a proxy until it answers";
+                    "error" => %second);
             }
             return Err(error);
         }
@@ -86,7 +87,7 @@ impl Control {
         self.fill_within(slots, FILL, Duration::ZERO).await
     }
 
-    /// The same for the slots of a group.
+    /// Sends the current state of the slots of a group to all proxies.
     pub(crate) async fn fill_group(&self, group: u16) -> Result<()> {
         self.fill(&self.slots_of_group(group)).await
     }
@@ -121,15 +122,18 @@ impl Control {
                 Some(_) => tokio::select! {
                     biased;
                     filled = hanging::fill(self, &proxy, slots, patience) => filled,
-                    true = self.leases.revoke_later(&proxy.token, patience, lease_limit) => Err("no response".to_owned()),
+                    true = self.leases.revoke_later(&proxy.token, patience, lease_limit) => {
+                        Err("no response".to_owned())
+                    }
                 },
             };
             let error = filled.err()?;
             self.updates.outdated.borrow_mut().insert(proxy.token.clone());
             // INVARIANT F-7.
             if turn.is_some() && self.leases.revoke(&proxy.token, lease_limit).await {
-                warn!(self.log, "a proxy that does not answer has no lease: it sends no requests until its slots are \
-                     updated"; "proxy" => &proxy.admin_addr, "error" => error);
+                warn!(self.log, "a proxy that does not answer has no lease: it sends no requests \
+                                 until its slots are updated";
+                    "proxy" => &proxy.admin_addr, "error" => error);
                 return None;
             }
             Some(format!("the proxy {} has not updated its slots: {error}", proxy.admin_addr))
@@ -204,10 +208,12 @@ impl Control {
         };
         if differs {
             if self.is_outdated(&proxy.token) {
-                warn!(self.log, "updating a proxy whose slots are out of date"; "proxy" => &proxy.admin_addr);
+                warn!(self.log, "updating a proxy whose slots are out of date";
+                    "proxy" => &proxy.admin_addr);
             } else {
                 // Also for an ordinary change that is stored, and whose update has not begun yet.
-                slog::info!(self.log, "updating a proxy whose slots are out of date"; "proxy" => &proxy.admin_addr);
+                slog::info!(self.log, "updating a proxy whose slots are out of date";
+                    "proxy" => &proxy.admin_addr);
             }
             self.fill_proxy(proxy).await?;
         }

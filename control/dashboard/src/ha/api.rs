@@ -140,7 +140,7 @@ struct SentinelStats {
     model: Option<Sentinels>,
 }
 
-/// See the module.
+/// A client for the REST API of an old dashboard.
 pub(super) struct Api {
     dashboard: OldDashboardClient,
     pub(super) product_name: String,

@@ -14,7 +14,7 @@ use crate::product::{
     Candidate, Comparison, Lineage, Observation, Policy, Recents, ServerState, Situation, compare,
 };
 
-/// See the module.
+/// What `keyway ha` remembers of each group in order to choose the replica that it promotes.
 #[derive(Default)]
 pub(super) struct Choice {
     lineages: RefCell<BTreeMap<u16, Lineage>>,
@@ -46,7 +46,8 @@ impl Choice {
     ) -> Result<(Candidate, String), String> {
         let compared = self.compare(group, &states(info), Some(silent_for));
         let Comparison { candidate, lineage, .. } = compared.ok_or("the group has no server")?;
-        let (replica, recents) = (candidate?, self.recents.borrow());
+        let replica = candidate?;
+        let recents = self.recents.borrow();
         let loss =
             recents.of(&lineage.primary, &lineage.run_id).map(|last| last.loss(replica.offset));
         let loss = describe(replica.offset, loss.unwrap_or_default());

@@ -86,7 +86,8 @@ async fn watch_in_session(
                     Err(error) => return Err(error.into()),
                 }
             } else if reported.insert(addr.clone()) {
-                warn!(log, "a stale fence blocks promotions, and its proxy may still run"; "proxy" => addr,
+                warn!(log, "a stale fence blocks promotions, and its proxy may still run";
+                    "proxy" => addr,
                     "help" => "docs/switching/codis1-2-reborn.md#stale-fences");
             }
         }

@@ -12,7 +12,7 @@ use coordinator::codis3::PromotingState;
 use super::api::Reported;
 use crate::clients::servers::ServerInfo;
 
-/// See the module.
+/// Tracks the servers that have to become replicas.
 #[derive(Default)]
 pub(super) struct Followers {
     /// The last servers of each group, the primary first.

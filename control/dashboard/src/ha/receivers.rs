@@ -19,7 +19,7 @@ const WAIT_MAX: Duration = Duration::from_secs(45);
 
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// The wait of a promotion in Codis 1.9 for registered proxies that do not answer.
 #[derive(Default)]
 pub(super) struct Receivers {
     /// The first and the last attempt of the current wait.

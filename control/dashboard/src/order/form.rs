@@ -20,7 +20,8 @@ impl Order {
         let addrs = self.addrs();
         check_count("addresses", addrs.len())?;
         if addrs.iter().any(|addr| routing::quotable(addr) != addr.as_str()) {
-            let text = "this is not an address, use host:port. The password of a server belongs in `server_logins`";
+            let text = "this is not an address, use host:port. The password of a server belongs in \
+                        `server_logins`";
             return Err(Refusal::new(text));
         }
         let check_rules =

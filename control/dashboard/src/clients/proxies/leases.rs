@@ -67,7 +67,8 @@ pub(crate) struct LeaseSource {
 enum Binding {
     /// It sends no requests without one.
     Bound,
-    /// The same, and dashboards extend its lease. Older versions cannot read this, and so revoke no lease.
+    /// It sends no requests without a lease, and dashboards extend that lease. Older versions
+    /// cannot read this, and so revoke no lease.
     Extended {
         /// The panel that it has confirmed, and perhaps a newer one.
         panels: Vec<Panel>,
@@ -97,7 +98,8 @@ impl Binding {
     }
 }
 
-/// See the module.
+/// The leases of the proxies. They keep a proxy that does not answer from sending requests to a
+/// primary that has been replaced.
 pub(crate) struct Leases {
     store: Rc<Store>,
     proxies: Rc<Proxies>,
@@ -329,8 +331,8 @@ impl Leases {
         }
     }
 
-    /// The same for a proxy that may still answer. An update without its own `limit` ends then, too, because that of a
-    /// failover would wait for it.
+    /// Like [`Self::revoke`], but first waits, because the proxy may still answer. An update
+    /// without its own `limit` ends then, too, because the update of a failover would wait for it.
     pub(crate) async fn revoke_later(
         &self,
         token: &str,

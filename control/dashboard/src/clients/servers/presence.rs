@@ -13,7 +13,7 @@ use super::{ANSWER_TIMEOUT, Servers, name};
 /// A machine that has lost its power closes nothing, and a server closes idle connections.
 const PING_PERIOD: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// An open connection to a server, which closes when the process of the server ends.
 pub(crate) struct Presence(RedisClient);
 
 impl Servers {

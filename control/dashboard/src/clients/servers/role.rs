@@ -60,7 +60,8 @@ impl Servers {
             self.expire_settings(addr);
             let seen = Instant::now();
             self.note(addr, seen, Ok(self.read_info(addr, &mut client).await?));
-            Ok(Ok(unsaved.filter(|_| info.get("config_file").is_some_and(|file| !file.is_empty()))))
+            let has_config_file = info.get("config_file").is_some_and(|file| !file.is_empty());
+            Ok(Ok(if has_config_file { unsaved } else { None }))
         };
         within(ANSWER_TIMEOUT, changed).await.map_err(|error| format!("{addr}: {error}"))?
     }
@@ -192,9 +193,8 @@ async fn is_refused(
         password: Secret::new(password),
     };
     let login = Connector::new(&addr).with_credentials(&own).connect(REPLY_BYTES_MAX).await;
-    Ok(
-        matches!(login, Err(ClientError::Refused { reply, .. }) if reply.starts_with("WRONGPASS") || reply.contains("invalid password")),
-    )
+    let Err(ClientError::Refused { reply, .. }) = login else { return Ok(false) };
+    Ok(reply.starts_with("WRONGPASS") || reply.contains("invalid password"))
 }
 
 /// Revokes the permissions of the sources that have sent keys to an old primary. Servers without `ACL` have none.

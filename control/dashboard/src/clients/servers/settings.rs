@@ -24,13 +24,11 @@ pub(super) async fn read_settings(
 ) -> Result<ServerInfo, ClientError> {
     let mut fields = sentinels_and_indexes(client, info).await?;
     let Some(limit) = setting(client, "maxmemory").await? else { return Ok(fields) };
-    let disk_settings = DISK_SETTINGS.into_iter().filter(|_| has_disk_error(info));
+    let disk_settings: &[&str] = if has_disk_error(info) { &DISK_SETTINGS } else { &[] };
     let fsync = setting(client, FSYNC_FIELD).await?;
     let fsync_settings: &[&str] =
         if fsync.as_deref() == Some(FSYNC_ALWAYS) { &FSYNC_EXCEPTIONS } else { &[] };
-    for name in
-        COMPARED_SETTINGS.into_iter().chain(disk_settings).chain(fsync_settings.iter().copied())
-    {
+    for &name in COMPARED_SETTINGS.iter().chain(disk_settings).chain(fsync_settings) {
         fields.extend(setting(client, name).await?.map(|value| (name.to_owned(), value)));
     }
     let diskless = setting(client, DISKLESS_FIELD).await?;
@@ -62,12 +60,11 @@ async fn sentinels_and_indexes(
     info: &ServerInfo,
 ) -> Result<ServerInfo, ClientError> {
     let mut fields = ServerInfo::new();
-    let sentinels = match has_channels(info) {
-        true => {
-            let reply = client.request(&[b"PUBSUB", b"NUMSUB", b"__sentinel__:hello"]).await?;
-            reply.as_array().and_then(|pair| pair.get(1)?.as_integer())
-        }
-        false => Some(0),
+    let sentinels = if has_channels(info) {
+        let reply = client.request(&[b"PUBSUB", b"NUMSUB", b"__sentinel__:hello"]).await?;
+        reply.as_array().and_then(|pair| pair.get(1)?.as_integer())
+    } else {
+        Some(0)
     };
     fields.extend(sentinels.map(|count| (SENTINELS_FIELD.to_owned(), count.to_string())));
     if info.get(MODULES_FIELD).is_some_and(|modules| modules.contains("name=search,")) {

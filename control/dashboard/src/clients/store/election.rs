@@ -50,7 +50,8 @@ pub(crate) async fn register(
 ) -> Result<(), CoordinatorError> {
     let directory = paths.dashboards();
     coordinator.create_directory(&directory).await?;
-    let (lifetime, permissions) = (Lifetime::Session, Permissions::File);
+    let lifetime = Lifetime::Session;
+    let permissions = Permissions::File;
     let own = Dashboard { version: env!("CARGO_PKG_VERSION").to_owned(), ..own.clone() };
     coordinator
         .create_sequential(&directory, "", own.encode(), lifetime, permissions)
@@ -133,7 +134,8 @@ async fn next_term(
             (Version(stat.version.0 + 1), change)
         }
         None => {
-            let (lifetime, permissions) = (Lifetime::Persistent, Permissions::File);
+            let lifetime = Lifetime::Persistent;
+            let permissions = Permissions::File;
             (Version(0), Change::Create { path: path.clone(), data, lifetime, permissions })
         }
     };

@@ -51,14 +51,17 @@ impl Place {
     /// Each member of a coordinator that has several.
     pub(crate) fn members(&self) -> Vec<Self> {
         let Self::Coordinator { kind, addrs, credentials } = self else { return Vec::new() };
-        let root_at = addrs.find('/').filter(|_| *kind == Kind::ZooKeeper);
+        let root_at = if *kind == Kind::ZooKeeper { addrs.find('/') } else { None };
         let (hosts, root) = addrs.split_at(root_at.unwrap_or(addrs.len()));
         let member = |host| Self::Coordinator {
             kind: *kind,
             addrs: format!("{host}{root}"),
             credentials: credentials.clone(),
         };
-        hosts.split(',').filter(|_| hosts.contains(',')).map(member).collect()
+        if !hosts.contains(',') {
+            return Vec::new();
+        }
+        hosts.split(',').map(member).collect()
     }
 
     /// The host and the port of a coordinator with one member, without a scheme or a root.

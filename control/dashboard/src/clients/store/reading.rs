@@ -36,7 +36,9 @@ impl Store {
         &self,
         paths: Vec<NodePath>,
     ) -> Result<Vec<(NodePath, Vec<u8>)>, CoordinatorError> {
-        let (mut paths, mut reads, mut nodes) = (paths.into_iter(), JoinSet::new(), Vec::new());
+        let mut paths = paths.into_iter();
+        let mut reads = JoinSet::new();
+        let mut nodes = Vec::new();
         loop {
             while reads.len() < READS_MAX
                 && let Some(path) = paths.next()

@@ -30,7 +30,7 @@ pub enum RelocationError {
     Refused(String),
 }
 
-/// See the module.
+/// The move of a product from its directory to a coordinator.
 pub struct Relocation {
     /// The name of the product.
     pub product_name: String,
@@ -72,7 +72,8 @@ impl Relocation {
     /// As for [`Self::read`], or another dashboard leads.
     pub async fn run(&self, own: &Dashboard, log: &Logger) -> Result<(), RelocationError> {
         let Some((mut old, _)) = self.former().await? else { return Ok(()) };
-        let (product, mut new) = (old.lead(own, log).await?, self.open(&self.place).await?);
+        let product = old.lead(own, log).await?;
+        let mut new = self.open(&self.place).await?;
         let copied = async {
             if new.load().await?.groups().next().is_some()
                 && new.generations().includes(old.generations().current())
@@ -89,7 +90,8 @@ impl Relocation {
         let _ = new.coordinator.close().await;
         copied?;
         old.mark_moved(self.place.to_string()).await?;
-        info!(log, "the product has moved"; "from" => %self.directory.display(), "to" => %self.place);
+        info!(log, "the product has moved";
+            "from" => %self.directory.display(), "to" => %self.place);
         Ok(())
     }
 
@@ -126,7 +128,8 @@ impl Relocation {
             return Ok(is_empty);
         }
         Err(RelocationError::Refused(format!(
-            "{} and `{}` have different products with the name `{}`: use another coordinator, or remove that directory if its product is not needed",
+            "{} and `{}` have different products with the name `{}`: use another coordinator, \
+             or remove that directory if its product is not needed",
             self.place,
             self.directory.display(),
             self.product_name

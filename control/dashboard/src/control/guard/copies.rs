@@ -26,15 +26,18 @@ pub(crate) async fn risk_of_server(control: &Control, group: u16, addr: &str) ->
     let Some(own) = own else {
         let has_keys =
             |(other, info): &(String, ServerInfo)| is_in_sync(control, group, other, info);
-        return match others.is_empty() {
-            true => Some(format!(
+        if others.is_empty() {
+            return Some(format!(
                 "no server of group {group} answers, so {addr} may have the only copy of its keys"
-            )),
-            false if !is_awaited(control, group, addr) || others.iter().any(has_keys) => None,
-            false => Some(format!(
-                "{addr} does not answer, and may have the only copy of acknowledged writes of group {group}"
-            )),
-        };
+            ));
+        }
+        if !is_awaited(control, group, addr) || others.iter().any(has_keys) {
+            return None;
+        }
+        return Some(format!(
+            "{addr} does not answer, and may have the only copy of acknowledged writes of \
+             group {group}"
+        ));
     };
     let is_linked = own.get("master_link_status").is_some_and(|status| status == "up");
     let has_copy = |(other, info): &(String, ServerInfo)| {
@@ -51,12 +54,14 @@ pub(crate) async fn risk_of_server(control: &Control, group: u16, addr: &str) ->
 
 /// Whether durable writes have waited for a server.
 fn is_awaited(control: &Control, group: u16, addr: &str) -> bool {
-    control.read(|it| it.durability().members(group)).is_some_and(|it| it.contains_key(addr))
+    control
+        .read(|product| product.durability().members(group))
+        .is_some_and(|members| members.contains_key(addr))
 }
 
 /// Whether the process with this INFO has all acknowledged writes.
 fn is_in_sync(control: &Control, group: u16, addr: &str, info: &ServerInfo) -> bool {
-    let is_member = |id| control.read(|it| it.durability().has_member(group, addr, id));
+    let is_member = |id| control.read(|product| product.durability().has_member(group, addr, id));
     info.get("run_id").and_then(is_member) == Some(true)
 }
 

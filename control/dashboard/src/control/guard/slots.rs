@@ -34,7 +34,8 @@ pub(crate) async fn risk(
     let found = censuses(control, product).await;
     let hidden = found.keys().filter_map(|group| hidden_on(*group, &assignments, &found));
     let hidden: Vec<String> = hidden.collect();
-    let advice = "Slots keep their keys if they migrate, or if they are assigned to the group that has the keys";
+    let advice = "Slots keep their keys if they migrate, or if they are assigned to the group \
+                  that has the keys";
     (!hidden.is_empty())
         .then(|| format!("{}, which clients would not find. {advice}", hidden.join("; ")))
 }

@@ -24,7 +24,8 @@ pub(crate) struct KeyEvidence {
 
 impl KeyEvidence {
     pub(crate) async fn of(control: &Control, product: &Product) -> Self {
-        let (found, mut evidence) = (censuses(control, product).await, Self::default());
+        let found = censuses(control, product).await;
+        let mut evidence = Self::default();
         for (group, _) in found.iter().filter(|(_, census)| census.is_none()) {
             evidence
                 .doubts

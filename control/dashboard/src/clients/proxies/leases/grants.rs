@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 const PROXIES_MAX: usize = 4096;
 
-/// See the module.
+/// When this dashboard last extended the lease of each proxy.
 #[derive(Debug)]
 pub(crate) struct Grants {
     /// By token.

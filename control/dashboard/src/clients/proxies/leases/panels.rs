@@ -70,7 +70,8 @@ impl Leases {
             return true;
         }
         let addrs = panels.iter().flat_map(|panel| &panel.dashboards).collect();
-        let (asked, mut answers) = (Instant::now(), self.ask(addrs, token));
+        let asked = Instant::now();
+        let mut answers = self.ask(addrs, token);
         let mut unused = Vec::new();
         while !panels.iter().all(|panel| panel.has_no_grant(&unused)) {
             let Some(answer) = answers.join_next().await else { return false };
@@ -87,7 +88,8 @@ impl Leases {
         let mut answers = JoinSet::new();
         let Some(source) = &self.source else { return answers };
         for addr in addrs {
-            let (grantor, http) = (source.grantor(addr, token), self.proxies.http().clone());
+            let grantor = source.grantor(addr, token);
+            let http = self.proxies.http().clone();
             let own =
                 (*addr == source.settings.model.admin_addr).then(|| Rc::clone(&source.grants));
             answers.spawn_local(async move {
