@@ -196,7 +196,7 @@ impl Ha {
     /// A proxy that does not answer stays an observer. One that has restarted may have a new token.
     async fn find_observers(&self, addrs: &[String]) {
         let ask =
-            async |addr: &String| self.proxies.find(addr).await.map(|one| (addr.clone(), one));
+            async |addr: &String| self.proxies.find(addr).await.map(|proxy| (addr.clone(), proxy));
         let found = join_all(addrs.iter().map(ask)).await;
         let mut observers = self.observers.borrow_mut();
         observers.retain(|addr, _| addrs.contains(addr));
@@ -270,7 +270,7 @@ impl Ha {
             return;
         }
         let unconfirmed = self.unconfirmed.borrow_mut().remove(&id);
-        let Some(group) = reported.groups.iter().find(|one| one.id == id) else { return };
+        let Some(group) = reported.groups.iter().find(|group| group.id == id) else { return };
         let primary = group.servers.first().map(|server| &server.addr);
         let is_promoting = group.promoting.state != PromotingState::Nothing;
         let is_stored = |replica: &String| {

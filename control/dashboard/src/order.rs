@@ -232,7 +232,7 @@ pub enum Order {
 pub enum KeysResult {
     /// A backup of this moment is complete, in milliseconds since 1970.
     Saved(u64),
-    /// So many keys were loaded.
+    /// The number of keys that were loaded.
     Loaded(u64),
 }
 

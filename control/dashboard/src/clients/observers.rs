@@ -62,13 +62,13 @@ impl Observers {
     /// This dashboard, all running ones, and the proxies. A dashboard votes for its own proxy, because both have the same network.
     pub(crate) fn of(own: &Dashboard, dashboards: &[Dashboard], mut proxies: Vec<Proxy>) -> Self {
         proxies.retain(|proxy| {
-            dashboards.iter().chain([own]).all(|one| one.own_proxy != proxy.admin_addr)
+            dashboards.iter().chain([own]).all(|dashboard| dashboard.own_proxy != proxy.admin_addr)
         });
         // Dashboards on machines with equal hardware addresses can have the same token.
-        let others = dashboards.iter().filter(|one| one.admin_addr != own.admin_addr);
+        let others = dashboards.iter().filter(|dashboard| dashboard.admin_addr != own.admin_addr);
         Self {
             own: own.admin_addr.clone(),
-            dashboards: others.map(|one| one.admin_addr.clone()).collect(),
+            dashboards: others.map(|dashboard| dashboard.admin_addr.clone()).collect(),
             proxies,
         }
     }

@@ -187,7 +187,9 @@ fn numbers(groups: &BTreeMap<u32, Vec<Server>>) -> BTreeMap<u32, u16> {
 
 /// The addresses of the servers, the primary first, without those that are not in use.
 fn in_order(group: u32, servers: &[Server]) -> Result<Vec<String>, Refusal> {
-    let of = |kind| servers.iter().filter(move |one| one.kind == kind).map(|one| one.addr.clone());
+    let of = |kind| {
+        servers.iter().filter(move |server| server.kind == kind).map(|server| server.addr.clone())
+    };
     let primaries = of(ServerType::Primary).count();
     if primaries != 1 {
         let text = format!(

@@ -61,8 +61,10 @@ pub(crate) struct Wanted {
 impl Wanted {
     /// Whether a Sentinel monitors exactly these primaries.
     pub(crate) fn is_monitored(&self, state: &SentinelState) -> bool {
-        let others = state.monitored.values().filter(|one| !self.untouched.contains(&one.group));
-        let monitored: BTreeMap<_, _> = others.map(|one| (one.group, one.endpoint)).collect();
+        let others =
+            state.monitored.values().filter(|monitored| !self.untouched.contains(&monitored.group));
+        let monitored: BTreeMap<_, _> =
+            others.map(|monitored| (monitored.group, monitored.endpoint)).collect();
         monitored.into_iter().eq(self.primaries.iter().map(|(id, addr)| (*id, Some(*addr))))
     }
 }

@@ -360,8 +360,9 @@ impl Servers {
         if before.is_some_and(|later| later.observed.seen > seen) {
             return;
         }
-        let silent_since =
-            before.filter(|one| one.state.is_none()).map_or(seen, |one| one.silent_since);
+        let silent_since = before
+            .filter(|answer| answer.state.is_none())
+            .map_or(seen, |answer| answer.silent_since);
         let state = answer.as_ref().ok().map(ServerState::of);
         if let Some(state) = &state {
             self.recents.borrow_mut().note(addr, seen, state);

@@ -45,8 +45,8 @@ impl Histories {
         self.lineages
             .borrow()
             .values()
-            .filter(|one| !one.primary.is_empty())
-            .map(|one| one.group)
+            .filter(|lineage| !lineage.primary.is_empty())
+            .map(|lineage| lineage.group)
             .collect()
     }
 }
@@ -55,7 +55,7 @@ impl Histories {
 pub(crate) async fn load(control: &Control) -> Result<(), CoordinatorError> {
     let groups = control.read(|product| Vec::from_iter(product.groups().map(|group| group.id)));
     let lineages = control.store.load_lineages(&groups).await?.into_iter();
-    control.histories.lineages.replace(lineages.map(|one| (one.group, one)).collect());
+    control.histories.lineages.replace(lineages.map(|lineage| (lineage.group, lineage)).collect());
     Ok(())
 }
 
@@ -79,7 +79,11 @@ pub(crate) fn compare_groups(
             }
         }
         let twin = |addr: &str| {
-            processes.get(run_id(addr)?)?.iter().find(|one| **one != addr).map(|one| (*one).clone())
+            processes
+                .get(run_id(addr)?)?
+                .iter()
+                .find(|other| **other != addr)
+                .map(|other| (*other).clone())
         };
         let migrating = migrating_groups(product);
         let compared = |group: &Group| {
@@ -127,7 +131,7 @@ pub(crate) async fn update(
 ) -> Result<()> {
     let saving = control.histories.saving.lock().await;
     let compared = control.comparison(id);
-    let mut lineage = compared.map_or_else(|| Lineage::unknown(id), |one| one.lineage);
+    let mut lineage = compared.map_or_else(|| Lineage::unknown(id), |compared| compared.lineage);
     edit(&mut lineage);
     let before = control.histories.of(id);
     if lineage == before {
@@ -164,7 +168,7 @@ fn event(before: &Lineage, after: &Lineage) -> Option<String> {
     let is_rough = after
         .servers
         .values()
-        .any(|one| one.covered_file.as_ref().is_some_and(|file| file.has_deletions));
+        .any(|server| server.covered_file.as_ref().is_some_and(|file| file.has_deletions));
     let doubt = if is_rough {
         ". Expired keys hide the exact size of its file, so it is unknown whether it has its \
          last writes: only replicas with the same number of keys follow by themselves"

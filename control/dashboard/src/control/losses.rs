@@ -146,7 +146,9 @@ pub(crate) async fn begin(
     });
     let has_all_on_disk = || {
         let compared = control.comparison(group);
-        compared.is_some_and(|one| one.has_candidate_restarted && one.complete.contains(addr))
+        compared.is_some_and(|compared| {
+            compared.has_candidate_restarted && compared.complete.contains(addr)
+        })
     };
     let is_in_sync = if is_member {
         coverage.is_some() && !lineage.server(addr).lacks_keys

@@ -51,9 +51,9 @@ pub(super) enum ChangeError {
 /// The dashboard of a product.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OldDashboardClient {
-    /// Of Codis 1.9, Codis 2.0 or RebornDB, at this address.
+    /// A dashboard of Codis 1.9, Codis 2.0 or RebornDB, at this address.
     Codis2(String),
-    /// Of Codis 3, at this address.
+    /// A dashboard of Codis 3, at this address.
     Codis3(String),
 }
 
@@ -313,8 +313,9 @@ fn group(old: OldGroup) -> Group {
     let has_primary = servers.iter().any(|server| server.kind == "master");
     servers.retain(|server| has_primary && server.kind != "offline");
     servers.sort_by_key(|server| server.kind != "master");
-    let servers =
-        servers.into_iter().map(|one| GroupServer { addr: one.addr, ..GroupServer::default() });
+    let servers = servers
+        .into_iter()
+        .map(|server| GroupServer { addr: server.addr, ..GroupServer::default() });
     Group { id: old.id, servers: servers.collect(), ..Group::default() }
 }
 

@@ -26,7 +26,7 @@ impl Choice {
     pub(super) fn observe(&self, groups: &[Group], info: &BTreeMap<String, ServerInfo>) {
         let states = states(info);
         let is_known = |addr: &String| {
-            groups.iter().flat_map(|group| &group.servers).any(|one| one.addr == *addr)
+            groups.iter().flat_map(|group| &group.servers).any(|server| server.addr == *addr)
         };
         self.recents.borrow_mut().retain(is_known);
         for (addr, state) in &states {

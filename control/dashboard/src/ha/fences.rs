@@ -24,7 +24,7 @@ use super::api::Api;
 use super::{READ_PERIOD, RETRY_DELAY};
 use crate::clients::old_product::{ImportError, find};
 
-/// So many connections must be refused, with a pause between them.
+/// The number of connections that must be refused, with a pause between them.
 const CHECKS: usize = 3;
 const CHECK_PAUSE: Duration = Duration::from_millis(300);
 
@@ -104,7 +104,7 @@ async fn is_dead(api: &Api, addr: &str) -> bool {
         }
     }
     // ORDER: last, because a new process registers before it opens the port.
-    api.registered_proxies().await.is_ok_and(|all| all.iter().all(|one| one != addr))
+    api.registered_proxies().await.is_ok_and(|all| all.iter().all(|proxy| proxy != addr))
 }
 
 /// Whether all IP addresses of a host refuse a connection.

@@ -34,7 +34,8 @@ impl Followers {
         let field = |addr: &String, name: &str| info.get(addr)?.get(name);
         let mut found = Vec::new();
         for group in &reported.groups {
-            let servers: Vec<String> = group.servers.iter().map(|one| one.addr.clone()).collect();
+            let servers: Vec<String> =
+                group.servers.iter().map(|server| server.addr.clone()).collect();
             let Some((primary, replicas)) = servers.split_first() else { continue };
             let before = self.groups.insert(group.id, servers.clone()).unwrap_or_default();
             if before.first() != Some(primary) {

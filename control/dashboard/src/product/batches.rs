@@ -95,14 +95,14 @@ impl Product {
 /// Whether a group promotes a replica.
 #[must_use]
 pub fn is_promoting(product: &Product, group: u16) -> bool {
-    product.group(group).is_some_and(|one| one.promoting.state != PromotingState::Nothing)
+    product.group(group).is_some_and(|group| group.promoting.state != PromotingState::Nothing)
 }
 
 /// The replicas of a group that can take over. An old primary that does not follow the new one cannot.
 pub fn followers(product: &Product, group: u16) -> impl Iterator<Item = &str> {
-    let replicas = product.group(group).into_iter().flat_map(|one| one.servers.iter().skip(1));
-    let following =
-        replicas.filter(|one| matches!(one.action.state, SyncState::Nothing | SyncState::Synced));
+    let replicas = product.group(group).into_iter().flat_map(|group| group.servers.iter().skip(1));
+    let following = replicas
+        .filter(|server| matches!(server.action.state, SyncState::Nothing | SyncState::Synced));
     following.map(|replica| replica.addr.as_str())
 }
 

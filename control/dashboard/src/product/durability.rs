@@ -36,7 +36,7 @@ pub(crate) struct InSyncSet {
     /// The joining replicas are those that protected the writes before a recovery. So `strict` refuses none meanwhile.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_resumed: bool,
-    /// That of its last change: a replica may have left and joined again.
+    /// The version of the last change of this set: a replica may have left and joined again.
     version: u64,
 }
 

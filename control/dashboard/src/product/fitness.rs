@@ -98,7 +98,7 @@ impl Flaw {
         Self { kind, severity, text }
     }
 
-    /// Of a server that does not answer.
+    /// The flaw of a server that does not answer.
     pub(crate) fn silent(addr: &str) -> Self {
         let text = format!(
             "{addr} does not answer, so it is unknown whether it is fit: see `status` when it does"

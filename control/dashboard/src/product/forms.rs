@@ -88,14 +88,14 @@ fn served_by(product: &Product, id: u16, group: u16) -> SlotForm {
 
 /// Whether requests to a group wait, because its primary changes.
 fn is_held(product: &Product, group: u16) -> bool {
-    product.group(group).is_some_and(|one| one.promoting.state == PromotingState::Prepared)
+    product.group(group).is_some_and(|group| group.promoting.state == PromotingState::Prepared)
 }
 
 /// The servers for reads, the nearest ones first: on the proxy's machine, in its data center, and others. Without those
 /// that do not follow the primary yet, such as an old primary that has returned.
 fn replica_groups(product: &Product, group: u16, proxy: &Proxy) -> Vec<Vec<String>> {
     let is_idle = |group: &&Group| group.promoting.state == PromotingState::Nothing;
-    let Some(group) = product.group(group).filter(is_idle).filter(|one| one.servers.len() > 1)
+    let Some(group) = product.group(group).filter(is_idle).filter(|group| group.servers.len() > 1)
     else {
         return Vec::new();
     };

@@ -114,7 +114,7 @@ impl Product {
         if group
             .servers
             .iter()
-            .any(|one| one.addr.starts_with(TLS_SCHEME) != addr.starts_with(TLS_SCHEME))
+            .any(|server| server.addr.starts_with(TLS_SCHEME) != addr.starts_with(TLS_SCHEME))
         {
             return Err(Refusal::new(format!(
                 "either all servers of group {id} begin with `{TLS_SCHEME}`, or none. With \

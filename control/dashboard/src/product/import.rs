@@ -42,7 +42,8 @@ fn check_part_of(product: &Product, new: &Product) -> Result<(), Refusal> {
     };
     let known: BTreeMap<u16, Vec<String>> =
         new.groups().map(|group| (group.id, addrs(group))).collect();
-    if let Some(group) = product.groups().find(|one| known.get(&one.id) != Some(&addrs(one))) {
+    if let Some(group) = product.groups().find(|group| known.get(&group.id) != Some(&addrs(group)))
+    {
         let text = format!(
             "the product is not empty: it has group {}, which the import would change; use \
              another name for the product, or remove its groups",

@@ -115,7 +115,8 @@ enum FullSync {
 }
 
 impl RefusalRecord {
-    /// Of a primary, or of a server that is seen for the first time. `None` before Redis 6, and while it loads.
+    /// The record of a primary, or of a server that is seen for the first time.
+    /// `None` before Redis 6, and while it loads.
     pub(crate) fn new(state: &ServerState) -> Option<Self> {
         if state.is_loading {
             return None;

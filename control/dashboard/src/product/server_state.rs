@@ -288,7 +288,7 @@ fn replicas(info: &ServerInfo) -> Vec<(String, bool)> {
     let lines = (0..).map_while(|index| info.get(&format!("slave{index}")));
     lines
         .filter_map(|line| ListedReplica::parse(line))
-        .map(|one| (with_scheme(info, &one.addr), one.is_online))
+        .map(|replica| (with_scheme(info, &replica.addr), replica.is_online))
         .collect()
 }
 
@@ -300,7 +300,10 @@ fn possible_writes(info: &ServerInfo) -> Option<u64> {
     let calls = |(name, value): (&String, &String)| {
         let command = name.strip_prefix("cmdstat_")?.split('|').next()?;
         let calls = value.strip_prefix("calls=")?.split(',').next()?.parse().ok()?;
-        HARMLESS_COMMANDS.split(' ').all(|one| !one.eq_ignore_ascii_case(command)).then_some(calls)
+        HARMLESS_COMMANDS
+            .split(' ')
+            .all(|harmless| !harmless.eq_ignore_ascii_case(command))
+            .then_some(calls)
     };
     Some(info.iter().filter_map(calls).fold(0, u64::saturating_add))
 }

@@ -152,7 +152,8 @@ impl Leases {
         if crate::sim::has_defect(crate::sim::Defect::AssumedLease) {
             return true;
         }
-        self.source.is_some() && self.binding(token).is_some_and(|one| one != Binding::Leaving)
+        self.source.is_some()
+            && self.binding(token).is_some_and(|binding| binding != Binding::Leaving)
     }
 
     /// Whether a proxy has no lease, and gets none before its slots are current.
@@ -254,7 +255,7 @@ impl Leases {
             }
         };
         let current = self.panel.borrow().clone();
-        if let Some(current) = current.filter(|one| panels.len() < 2 && !panels.contains(one)) {
+        if let Some(current) = current.filter(|panel| panels.len() < 2 && !panels.contains(panel)) {
             panels.push(current);
             self.bind(token, |old| old.map(|old| Binding::with_panels(Some(&old), panels.clone())))
                 .await?;

@@ -20,7 +20,7 @@ use crate::product::{PARKED, ServerState};
 /// The name in all versions, and that since Redis 5.
 const COMMANDS: [&str; 2] = ["SLAVEOF", "REPLICAOF"];
 
-/// So the clients of a server notice its new role.
+/// Disconnects the clients of a server, so that they notice its new role.
 const KILL_CLIENTS: [&[u8]; 4] = [b"CLIENT", b"KILL", b"TYPE", b"normal"];
 
 const KILL_REPLICAS: [&[u8]; 4] = [b"CLIENT", b"KILL", b"TYPE", b"slave"];

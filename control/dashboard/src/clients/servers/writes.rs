@@ -18,7 +18,7 @@ const EMPTY_WRITE: [&[u8]; 4] = [b"SETRANGE", b"keyway-write-check", b"0", b""];
 pub(crate) enum WriteRefusal {
     /// Its reply.
     Error(String),
-    /// They wait, although it answers INFO.
+    /// Writes wait, although the server answers INFO.
     Paused,
     /// Unknown: it refuses the check itself with this reply.
     Unknown(String),

@@ -90,7 +90,7 @@ async fn risk_of_keys(
     let known = slots();
     let Some(census) = census(&addr, &control.context()).await else {
         let has_offline =
-            control.read(|product| product.slots().iter().any(|one| one.group_id == 0));
+            control.read(|product| product.slots().iter().any(|slot| slot.group_id == 0));
         return has_offline
             .then(|| format!("{addr} does not answer, and may have the keys of offline slots"));
     };

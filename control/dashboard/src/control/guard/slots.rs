@@ -51,9 +51,11 @@ fn hidden_on(
         // A group that does not answer may have a key.
         one.new != 0 && keys(group, one.slot).unwrap_or(1) > keys(one.new, one.slot).unwrap_or(0)
     };
-    let others = assignments.iter().filter(|one| one.new != group);
-    let at_risk: Vec<u16> =
-        others.filter(|one| one.old == group || has_more(one)).map(|one| one.slot).collect();
+    let others = assignments.iter().filter(|assignment| assignment.new != group);
+    let at_risk: Vec<u16> = others
+        .filter(|assignment| assignment.old == group || has_more(assignment))
+        .map(|assignment| assignment.slot)
+        .collect();
     if at_risk.is_empty() {
         return None;
     }

@@ -64,7 +64,7 @@ pub(crate) struct KnownServer {
     pub(crate) lacks_keys: bool,
     /// Set while it waits for the snapshot of a primary that has restarted from a complete append-only file.
     pub(crate) before_restart: Option<BeforeRestart>,
-    /// Of the accepted primary and this replica.
+    /// The sizes of the files of the accepted primary and of this replica.
     pub(crate) file_sizes: Option<FileSizes>,
     /// Its file was seen to grow unlike that of the primary. That also counts after their rewrites.
     #[serde(alias = "uneven_files", deserialize_with = "files::read_mark")]

@@ -77,7 +77,9 @@ impl<'a> Comparing<'a> {
 
     /// The other servers that answer.
     pub(super) fn answering(&self) -> impl Iterator<Item = (&'a str, &'a ServerState)> {
-        self.others.iter().filter_map(|one| Some((one.addr.as_str(), self.state(&one.addr)?)))
+        self.others
+            .iter()
+            .filter_map(|server| Some((server.addr.as_str(), self.state(&server.addr)?)))
     }
 
     /// The last answers of the accepted primary.

@@ -71,7 +71,10 @@ impl Silence {
     /// The number of observers without an answer for so long.
     #[must_use]
     pub fn silent_for(&self, time: Duration) -> usize {
-        let times = self.observers.values().map(|one| one.last.duration_since(one.first));
+        let times = self
+            .observers
+            .values()
+            .map(|unanswered| unanswered.last.duration_since(unanswered.first));
         times.filter(|silent| *silent >= time).count()
     }
 
@@ -84,7 +87,10 @@ impl Silence {
     /// The time for which the server has been silent, to at least one observer.
     #[must_use]
     pub fn time(&self) -> Duration {
-        let times = self.observers.values().map(|one| one.last.duration_since(one.first));
+        let times = self
+            .observers
+            .values()
+            .map(|unanswered| unanswered.last.duration_since(unanswered.first));
         times.max().unwrap_or_default()
     }
 

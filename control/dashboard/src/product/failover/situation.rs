@@ -22,7 +22,8 @@ pub(crate) enum Observation<'a> {
 /// What the dashboard may do by itself.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Policy {
-    /// Otherwise, it only executes requested synchronizations, and keeps data safe.
+    /// Whether the dashboard repairs wrong roles by itself.
+    /// If not, it only executes requested synchronizations, and keeps data safe.
     pub(crate) repairs_roles: bool,
     /// For how long the primary has been silent, if it is dead, or has been loading after a restart.
     pub(crate) dead_for: Option<Duration>,

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use coordinator::codis3::GroupServer;
 
+use crate::product::failover::judge::coverages::Ineligible;
 use crate::product::failover::lineage::Standing;
 use crate::product::failover::observe::Comparing;
 use crate::product::failover::{Observation, PrimaryState, RETURN_PATIENCE, is_synced};
@@ -129,7 +130,7 @@ impl Comparing<'_> {
     }
 
     /// Returns the offset of a replica that may take over, or the reason why it may not.
-    fn check_eligible(&self, server: &GroupServer, state: &ServerState) -> Result<u64, String> {
+    fn check_eligible(&self, server: &GroupServer, state: &ServerState) -> Result<u64, Ineligible> {
         // INVARIANT I-9. A replica that has restarted with all writes on its disk waits first:
         // the primary may have restarted at the same time, and then needs no failover.
         let has_waited = state.uptime >= RETURN_PATIENCE;
@@ -150,22 +151,22 @@ impl Comparing<'_> {
         // lack keys that have moved.
         let may_lack_mark = has_enough && !self.situation.is_migrating;
         if !(is_synced(server) || is_heir || may_lack_mark) {
-            return Err("has not finished its synchronization".to_owned());
+            return Err(Ineligible::NotSynced);
         }
         if self.situation.members.is_none() && self.is_left_behind(&server.addr, state, offset) {
-            return Err("lacks the writes since its last promotion was given up".to_owned());
+            return Err(Ineligible::LeftBehind);
         }
         // The promotion of a replica that lags would discard the newer data in the primary's file.
         let is_primary_loading = self.state(self.addr).is_some_and(|primary| primary.is_loading);
         if is_primary_loading && !self.is_caught_up(&server.addr) {
-            return Err("may have older data than the primary is loading".to_owned());
+            return Err(Ineligible::PrimaryLoading);
         }
         // With this priority, the operator has ruled out its promotion.
         if state.priority == 0 {
-            return Err("has the priority 0".to_owned());
+            return Err(Ineligible::PriorityZero);
         }
         if let Some(refusal) = &state.role_refusal {
-            return Err(format!("refuses to change its role ({refusal})"));
+            return Err(Ineligible::RefusesRole(refusal.clone()));
         }
         Ok(offset)
     }

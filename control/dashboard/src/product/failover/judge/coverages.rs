@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use thiserror::Error;
+
 use crate::product::failover::lineage::{Coverage, Standing};
 use crate::product::failover::observe::Comparing;
 use crate::product::failover::recent::BEHIND_MAX;
@@ -9,6 +11,43 @@ use crate::product::server_state::{PARKED, ServerState};
 
 /// If no dashboard has ever seen the primary, a replica may have lost its connection so long before it was found dead.
 const DISCONNECTED_MAX: Duration = Duration::from_secs(70);
+
+/// Why a replica may not take over by itself. Each text follows the address of the replica.
+#[derive(Debug, Error)]
+pub(crate) enum Ineligible {
+    #[error("has never had the data")]
+    Empty,
+    #[error("has not finished its synchronization, so the age of its data is unknown")]
+    UnfinishedCopy,
+    #[error("has restarted or followed another server, so the age of its data is unknown")]
+    InterruptedCopy,
+    #[error("does not have the history of the primary")]
+    OtherHistory,
+    #[error("lacks keys of the primary")]
+    LacksKeys,
+    #[error("has the outdated data of an earlier primary")]
+    Diverged,
+    #[error("has had no connection for {} seconds", .0.as_secs())]
+    Disconnected(Duration),
+    #[error("has restarted, so the age of its data is unknown")]
+    Restarted,
+    #[error("was more than {} seconds behind", BEHIND_MAX.as_secs())]
+    Behind,
+    #[error("has refused commands, so it may lack acknowledged writes")]
+    RefusedCommands,
+    #[error("is not in sync, so it may lack acknowledged writes")]
+    NotInSync,
+    #[error("has not finished its synchronization")]
+    NotSynced,
+    #[error("lacks the writes since its last promotion was given up")]
+    LeftBehind,
+    #[error("may have older data than the primary is loading")]
+    PrimaryLoading,
+    #[error("has the priority 0")]
+    PriorityZero,
+    #[error("refuses to change its role ({0})")]
+    RefusesRole(String),
+}
 
 impl Comparing<'_> {
     /// How much of the data a server has.
@@ -41,25 +80,10 @@ impl Comparing<'_> {
     }
 
     /// The offset of a server that has the data of the group, and is not behind (INVARIANT F-3).
-    pub(crate) fn currency(&self, addr: &str) -> Result<u64, String> {
+    pub(crate) fn currency(&self, addr: &str) -> Result<u64, Ineligible> {
         let known = self.lineage().server(addr);
         let Some((coverage, state)) = self.coverage(addr).zip(self.state(addr)) else {
-            let is_empty = self.state(addr).is_some_and(|state| state.keys == 0);
-            return Err(match (is_empty, known.standing) {
-                (true, _) => "has never had the data".to_owned(),
-                (false, Standing::Copy)
-                    if self.state(addr).is_some_and(|state| state.run_id == known.run_id)
-                        && known.is_behind =>
-                {
-                    "has not finished its synchronization, so the age of its data is unknown"
-                        .to_owned()
-                }
-                (false, Standing::Copy) => {
-                    "has restarted or followed another server, so the age of its data is unknown"
-                        .to_owned()
-                }
-                (false, _) => "does not have the history of the primary".to_owned(),
-            });
+            return Err(self.why_without_coverage(addr));
         };
         // It may have been flushed after the last answer of the primary.
         let is_emptied = self.recent().is_some_and(|last| {
@@ -68,24 +92,39 @@ impl Comparing<'_> {
                 && state.keys < last.keys / 2
         });
         if known.lacks_keys || is_emptied {
-            return Err("lacks keys of the primary".to_owned());
+            return Err(Ineligible::LacksKeys);
         }
         if coverage.has_diverged {
-            return Err("has the outdated data of an earlier primary".to_owned());
+            return Err(Ineligible::Diverged);
         }
         let down_for = state.link.as_ref().and_then(|link| link.down_for).unwrap_or_default();
         let silent_for = self.situation.policy.dead_for.unwrap_or_default();
         if self.lineage().run_id.is_empty() && down_for > silent_for + DISCONNECTED_MAX {
-            return Err(format!("has had no connection for {} seconds", down_for.as_secs()));
+            return Err(Ineligible::Disconnected(down_for));
         }
         match self.recent().and_then(|last| last.is_behind(coverage.offset)) {
             Some(false) => Ok(coverage.offset),
-            None if known.run_id != state.run_id => {
-                Err("has restarted, so the age of its data is unknown".to_owned())
-            }
+            None if known.run_id != state.run_id => Err(Ineligible::Restarted),
             None if !known.is_behind => Ok(coverage.offset),
-            _ => Err(format!("was more than {} seconds behind", BEHIND_MAX.as_secs())),
+            _ => Err(Ineligible::Behind),
         }
+    }
+
+    /// Why nothing shows how much of the group's data a server has.
+    fn why_without_coverage(&self, addr: &str) -> Ineligible {
+        let known = self.lineage().server(addr);
+        let state = self.state(addr);
+        if state.is_some_and(|state| state.keys == 0) {
+            return Ineligible::Empty;
+        }
+        if known.standing != Standing::Copy {
+            return Ineligible::OtherHistory;
+        }
+        let has_kept_running = state.is_some_and(|state| state.run_id == known.run_id);
+        if has_kept_running && known.is_behind {
+            return Ineligible::UnfinishedCopy;
+        }
+        Ineligible::InterruptedCopy
     }
 
     /// Whether a replica has kept running, and has reached the last offset that a dashboard has seen.
@@ -97,20 +136,16 @@ impl Comparing<'_> {
                 .is_some_and(|own| self.recent().is_none_or(|last| own.offset >= last.offset()))
     }
 
-    /// With durable writes, why a process may lack acknowledged writes.
-    pub(crate) fn check_in_sync(
-        &self,
-        addr: &str,
-        state: &ServerState,
-    ) -> Result<(), &'static str> {
+    /// With durable writes, fails for a process that may lack acknowledged writes.
+    pub(crate) fn check_in_sync(&self, addr: &str, state: &ServerState) -> Result<(), Ineligible> {
         let Some(members) = &self.situation.members else { return Ok(()) };
-        // INVARIANT I-5.
+        // INVARIANT I-5. A refused command counts in its offset, but is missing from its data.
         if self.lineage().has_refused(addr) {
-            return Err("has refused commands, so it may lack acknowledged writes");
+            return Err(Ineligible::RefusedCommands);
         }
-        // INVARIANT I-2.
+        // INVARIANT I-2. Writes have only waited for the processes in the set.
         if members.get(addr) != Some(&state.run_id) {
-            return Err("is not in sync, so it may lack acknowledged writes");
+            return Err(Ineligible::NotInSync);
         }
         Ok(())
     }

@@ -30,24 +30,37 @@ impl Comparing<'_> {
         if self.is_unchanged(state) {
             return PrimaryFinding::Unchanged;
         }
+        // Half of a file says nothing about its data.
         if state.is_loading {
             return PrimaryFinding::Undecided;
         }
+        // The operator wants the older data, so the rules below must not replace it.
         if self.is_announced_restore(state) {
             return PrimaryFinding::Restored;
         }
+        // A member that has kept running has all acknowledged writes. The restarted primary may
+        // have lost the last ones (W-5).
         if self.has_running_member(state) {
             return PrimaryFinding::LacksData;
         }
+        // If the primary served now, it could hide the later writes of a member that cannot be
+        // compared yet.
         if self.awaited_member().is_some() {
             return PrimaryFinding::Undecided;
         }
-        if self.latest_member().is_some()
-            || self.answering().any(|(addr, other)| self.outranks(addr, other, state))
-            || (self.situation.is_strict && self.unordered_member(self.addr).is_some())
-        {
+        // All members have restarted, and another one has later writes (I-8).
+        if self.latest_member().is_some() {
             return PrimaryFinding::LacksData;
         }
+        // A primary that is back empty, or with an old file, would overwrite the better copy.
+        if self.answering().any(|(addr, other)| self.outranks(addr, other, state)) {
+            return PrimaryFinding::LacksData;
+        }
+        // No proof orders the members. `strict` serves nothing rather than hide a write (W-6).
+        if self.situation.is_strict && self.unordered_member(self.addr).is_some() {
+            return PrimaryFinding::LacksData;
+        }
+        // The better copy may be on a replica that is only slower to start.
         if self.waits_for_replica(state) {
             return PrimaryFinding::Undecided;
         }
@@ -72,8 +85,10 @@ impl Comparing<'_> {
             && (is_known || self.others.iter().all(|other| is_empty(&other.addr)))
     }
 
+    /// Whether this is the accepted process, and has been a primary since it was accepted.
     fn is_unchanged(&self, state: &ServerState) -> bool {
-        // Otherwise it was a replica of another server in between. An id without a branch comes with a new backlog.
+        // A process with an unknown branch was a replica of another server in between.
+        // An id without a branch comes with a new backlog.
         let is_continuous = state.branch.is_none() || self.lineage().coverage(state).is_some();
         // A promotion parks it for a moment.
         let is_primary = state.link.is_none() || (self.is_promoting() && state.follows(PARKED));
@@ -100,15 +115,17 @@ impl Comparing<'_> {
     fn waits_for_replica(&self, state: &ServerState) -> bool {
         let was_watched = self.recent().is_some() || !self.has_restarted(self.addr);
         let is_whole = was_watched && self.has_known_writes(state);
-        self.others.iter().any(|one| match (self.situation.observation)(&one.addr) {
+        self.others.iter().any(|replica| match (self.situation.observation)(&replica.addr) {
             Observation::Unasked => true,
-            Observation::Silent(time) => {
-                let known = self.lineage().server(&one.addr);
-                let waited = match (self.is_rejected(state), known.is_behind) {
-                    (true, _) => time,
-                    (false, true) => state.uptime.max(time),
-                    // They have stopped together, and may start together.
-                    (false, false) => state.uptime,
+            Observation::Silent(silent_for) => {
+                let known = self.lineage().server(&replica.addr);
+                let waited = if self.is_rejected(state) {
+                    silent_for
+                } else if known.is_behind {
+                    state.uptime.max(silent_for)
+                } else {
+                    // Both servers have stopped together, and may start together.
+                    state.uptime
                 };
                 known.standing == Standing::Copy && !is_whole && waited < RETURN_PATIENCE
             }

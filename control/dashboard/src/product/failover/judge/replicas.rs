@@ -5,7 +5,7 @@ use crate::product::failover::observe::Comparing;
 use crate::product::failover::{Observation, ReplicaState};
 use crate::product::server_state::{PARKED, ServerState};
 
-/// A request needs so many bytes for each key that it creates or deletes.
+/// A request needs at least this many bytes for each key that it creates or deletes.
 const KEY_BYTES_MIN: u64 = 7;
 
 impl Comparing<'_> {
@@ -26,6 +26,7 @@ impl Comparing<'_> {
         if state.is_loading {
             return ReplicaState::Loading;
         }
+        // Following would replace its data, and nothing proves that the primary has them (W-3).
         if self.permit(addr, state).is_none() {
             return ReplicaState::OnlyCopy;
         }
@@ -104,10 +105,10 @@ fn has_too_few_keys(replica: &ServerState, primary: &ServerState) -> Option<bool
     }
     // For a cache, a part of the keys is better than no failover.
     let tolerated = primary.keys / if primary.is_cache { 2 } else { 100 };
-    match primary.keys.saturating_sub(replica.keys).saturating_sub(tolerated) {
-        0 => Some(false),
-        missing => {
-            (missing > primary.offset.abs_diff(replica.offset) / KEY_BYTES_MIN).then_some(true)
-        }
+    let missing = primary.keys.saturating_sub(replica.keys).saturating_sub(tolerated);
+    if missing == 0 {
+        return Some(false);
     }
+    let explained_by_writes = primary.offset.abs_diff(replica.offset) / KEY_BYTES_MIN;
+    if missing > explained_by_writes { Some(true) } else { None }
 }

@@ -29,7 +29,7 @@ impl Comparing<'_> {
         })
     }
 
-    /// INVARIANT I-2, W-5.
+    /// Whether another member has kept running with the group's data (INVARIANT I-2, W-5).
     pub(super) fn has_running_member(&self, primary: &ServerState) -> bool {
         self.other_members().any(|(addr, run_id)| {
             let has_kept_data = |state: &ServerState| {
@@ -89,7 +89,8 @@ impl Comparing<'_> {
             && (self.prove(addr, self.addr).is_some() || self.has_better_file(addr, self.addr))
     }
 
-    /// INVARIANT W-6. That only decides who serves: the other server is kept.
+    /// Whether `own` was a member and has an intact file, while `other` has none (INVARIANT W-6).
+    /// That only decides who serves: the other server is kept.
     fn has_better_file(&self, own: &str, other: &str) -> bool {
         self.was_member(own) && self.is_intact(own) && !self.is_intact(other)
     }
@@ -153,6 +154,8 @@ impl Comparing<'_> {
         has_old_snapshot || (is_long_enough && (is_unrelated || !has_successor))
     }
 
+    /// Whether a changed primary must not serve, because `copy` may have the data that it lacks.
+    ///
     /// INVARIANT W-2: an empty or much smaller primary needs an operator. An intact file may have far fewer keys than an older copy.
     fn is_distrusted_beside(&self, copy: &ServerState, primary: &ServerState) -> bool {
         if self.lineage().impostor.is_some() {

@@ -30,8 +30,8 @@ impl Comparing<'_> {
         if let Some(state) = first {
             self.lineage.accept(addr, state);
         }
-        self.lineage.servers.retain(|known, _| others.iter().any(|one| one.addr == *known));
-        for server in others.iter().filter(|one| one.addr != old) {
+        self.lineage.servers.retain(|known, _| others.iter().any(|server| server.addr == *known));
+        for server in others.iter().filter(|server| server.addr != old) {
             let state = self.state(&server.addr);
             if self.lineage.servers.contains_key(&server.addr)
                 || (state.is_none() && is_synced(server))
@@ -39,8 +39,8 @@ impl Comparing<'_> {
                 continue;
             }
             // Its synchronization was requested before it was known here.
-            let is_released = !is_synced(server) || state.is_some_and(|one| one.follows(addr));
-            let standing = match state.and_then(|one| self.lineage.coverage(one)) {
+            let is_released = !is_synced(server) || state.is_some_and(|state| state.follows(addr));
+            let standing = match state.and_then(|state| self.lineage.coverage(state)) {
                 Some(coverage) if !coverage.has_diverged && !coverage.has_own_writes => {
                     Standing::Copy
                 }
@@ -75,12 +75,12 @@ impl Comparing<'_> {
     fn learn_from_replicas(&mut self) {
         let is_unasked =
             |addr: &str| matches!((self.situation.observation)(addr), Observation::Unasked);
-        if self.situation.group.servers.iter().any(|one| is_unasked(&one.addr)) {
+        if self.situation.group.servers.iter().any(|server| is_unasked(&server.addr)) {
             return;
         }
-        let synced = self.others.iter().filter(|one| is_synced(one));
+        let synced = self.others.iter().filter(|server| is_synced(server));
         let copies: Vec<_> = synced
-            .filter_map(|one| Some((&one.addr, self.state(&one.addr)?)))
+            .filter_map(|server| Some((&server.addr, self.state(&server.addr)?)))
             .filter(|(_, state)| {
                 let link = state.link.as_ref().filter(|link| link.primary == self.addr);
                 link.is_some_and(|link| link.down_for.is_some() && !link.is_syncing)
@@ -113,12 +113,12 @@ impl Comparing<'_> {
                 && state.link.is_some()
                 && !state.is_loading
                 && lineage.coverage(state).is_none()
-                && present.is_none_or(|one| one.history != state.history)
+                && present.is_none_or(|primary| primary.history != state.history)
         };
         let mut stopped = self.situation.recents.all(self.addr).filter(|run| {
             (is_new || run.run_id == lineage.run_id)
                 && !run.has_followed
-                && present.is_none_or(|one| one.run_id != run.run_id)
+                && present.is_none_or(|primary| primary.run_id != run.run_id)
         });
         let found = stopped.find_map(|run| {
             let mut replicas = self.answering().filter(has_unknown_id);

@@ -29,7 +29,7 @@ impl Comparing<'_> {
     }
 
     fn reject(&mut self, state: &ServerState) -> PrimaryState {
-        if self.lineage.impostor.as_ref().is_none_or(|one| one.run_id != state.run_id) {
+        if self.lineage.impostor.as_ref().is_none_or(|known| known.run_id != state.run_id) {
             self.lineage.impostor =
                 Some(Impostor { run_id: state.run_id.clone(), time: self.situation.now });
         }
@@ -119,6 +119,8 @@ impl Comparing<'_> {
         is_current.then_some(BeforeRestart { position, time: self.situation.now })
     }
 
+    /// Accepts a process as the one that has the group's data.
+    ///
     /// INVARIANT W-4: a parked process only gets its role when this is stored.
     fn accept(&mut self, state: &ServerState) -> PrimaryState {
         let serving = self.serve(state);
@@ -138,7 +140,8 @@ impl Comparing<'_> {
         PrimaryState::Serving
     }
 
-    /// The primary is accepted, although it may lack writes. `is_certain`: it does.
+    /// Notes the loss of a primary that is accepted although it may lack writes. Unless the loss
+    /// `is_certain`, it only counts if clearly fewer keys are left.
     fn note_loss(&mut self, state: &ServerState, is_certain: bool) {
         let exact = self.recent().map(|last| last.keys);
         let keys_before = exact.unwrap_or(self.lineage.keys);
