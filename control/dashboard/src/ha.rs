@@ -107,7 +107,7 @@ pub async fn read_product_name(dashboard: &OldDashboardClient, log: &Logger) -> 
     loop {
         match api.read_product_name().await {
             Ok(name) => return name,
-            Err(error) => warn!(log, "cannot read the name of the product"; "error" => error),
+            Err(error) => warn!(log, "cannot read the name of the product"; "error" => %error),
         }
         sleep(RETRY_DELAY).await;
     }
@@ -170,7 +170,7 @@ impl Ha {
     /// Reads the groups. `None`: the dashboard does not answer.
     async fn read(&self) -> Option<Reported> {
         let reported = self.api.read().await;
-        let error = reported.as_ref().err().cloned();
+        let error = reported.as_ref().err().map(ToString::to_string);
         if self.last_error.replace(error.clone()) != error {
             match error {
                 Some(error) => warn!(self.log, "the dashboard does not answer"; "error" => error),

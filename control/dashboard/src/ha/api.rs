@@ -16,7 +16,7 @@ use std::time::Duration;
 use admin_api::auth::dashboard_xauth;
 use admin_api::client::{ApiError, successful};
 use admin_api::http::url_of;
-use admin_api::http::{HttpClient, Method, Response, excerpt, send};
+use admin_api::http::{HttpClient, HttpError, Method, Response, excerpt, send};
 use coordinator::codis3::{Dashboard, Group, GroupServer, Proxy, Sentinels};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -37,6 +37,21 @@ const FENCED: &str = "Some proxies may not stop cleanly:";
 
 /// The end of the error of Codis 3 for a synchronization that is requested already.
 const REQUESTED: &str = "action already exist";
+
+/// Why a dashboard could not be read.
+#[derive(Debug, Error)]
+pub(super) enum ReadError {
+    #[error("{0}")]
+    Http(HttpError),
+    /// The dashboard has answered with an error, which has this cause.
+    #[error("{0}")]
+    Refused(String),
+    #[error("unexpected response: {0}")]
+    Malformed(serde_json::Error),
+    /// Codis 2 only reports the name of its product with a group.
+    #[error("the product has no group")]
+    NoGroup,
+}
 
 /// Why a change has failed.
 #[derive(Debug, Error)]
@@ -153,11 +168,11 @@ impl Api {
         Self { dashboard: dashboard.clone(), product_name: product_name.to_owned(), http }
     }
 
-    pub(super) async fn read_product_name(&self) -> Result<String, String> {
+    pub(super) async fn read_product_name(&self) -> Result<String, ReadError> {
         match &self.dashboard {
             OldDashboardClient::Codis2(_) => {
                 let group = self.list::<OldGroup>("/api/server_groups").await?.pop();
-                Ok(group.ok_or("the product has no group")?.product_name)
+                Ok(group.ok_or(ReadError::NoGroup)?.product_name)
             }
             OldDashboardClient::Codis3(_) => {
                 Ok(self.get::<Dashboard>("/topom/model").await?.product_name)
@@ -166,7 +181,7 @@ impl Api {
     }
 
     /// Reads groups and proxies.
-    pub(super) async fn read(&self) -> Result<Reported, String> {
+    pub(super) async fn read(&self) -> Result<Reported, ReadError> {
         match &self.dashboard {
             OldDashboardClient::Codis2(_) => {
                 let groups: Vec<OldGroup> = self.list("/api/server_groups").await?;
@@ -196,16 +211,16 @@ impl Api {
     }
 
     /// The client addresses of the proxies that have a session with ZooKeeper. Not for Codis 3.
-    pub(super) async fn registered_proxies(&self) -> Result<Vec<String>, String> {
+    pub(super) async fn registered_proxies(&self) -> Result<Vec<String>, ReadError> {
         let proxies: Vec<OldProxy> = self.list("/api/proxy/list").await?;
         Ok(proxies.into_iter().map(|proxy| proxy.addr).collect())
     }
 
     /// Whether the dashboard is that of Codis 1.9. Codis 2.0 does not have the first route, and only RebornDB has the second.
     pub(super) async fn is_codis_1(&self) -> bool {
-        let status = async |path| self.fetch(path).await.map(|response| response.status);
-        status("/api/rebalance/status").await == Ok(STATUS_OK)
-            && status("/ping").await == Ok(STATUS_NOT_FOUND)
+        let status = async |path| self.fetch(path).await.ok().map(|response| response.status);
+        status("/api/rebalance/status").await == Some(STATUS_OK)
+            && status("/ping").await == Some(STATUS_NOT_FOUND)
     }
 
     /// Removes the fences of all proxies that are not online.
@@ -253,22 +268,21 @@ impl Api {
     }
 
     /// An empty list may be `null`.
-    async fn list<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<T>, String> {
+    async fn list<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<T>, ReadError> {
         Ok(self.get::<Option<Vec<T>>>(path).await?.unwrap_or_default())
     }
 
-    async fn fetch(&self, path: &str) -> Result<Response, String> {
+    async fn fetch(&self, path: &str) -> Result<Response, ReadError> {
         let request = self.http.request(Method::GET, &self.url(path));
-        send(request, Vec::new(), READ_TIMEOUT).await.map_err(|error| error.to_string())
+        send(request, Vec::new(), READ_TIMEOUT).await.map_err(ReadError::Http)
     }
 
-    async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
+    async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ReadError> {
         let response = self.fetch(path).await?;
         if response.status != STATUS_OK {
-            return Err(refusal(&response));
+            return Err(ReadError::Refused(refusal(&response)));
         }
-        serde_json::from_slice(&response.body)
-            .map_err(|error| format!("unexpected response: {error}"))
+        serde_json::from_slice(&response.body).map_err(ReadError::Malformed)
     }
 
     async fn change(&self, method: Method, url: &str, body: Vec<u8>) -> Result<(), ChangeError> {
