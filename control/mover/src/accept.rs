@@ -59,17 +59,18 @@ pub(crate) async fn accept(
     let moving = check_movers(moves, &proxies, &request.slots).await?;
     let reports = ask_readiness(&proxies, &request).await?;
     adoption::check_owner(moves, &request).await?;
-    let unfit = |text: String| MoverError::Unfit { text };
-    let tables = ask_tables(&proxies).await.map_err(unfit)?;
+    let tables = ask_tables(&proxies).await.map_err(MoverError::unfit)?;
     let mut origins = Vec::new();
     for slot in request.slots.iter() {
-        let seen = seen(&proxies, &tables, slot).map_err(unfit)?;
-        if let Origin::Source(addr, group) = origin(slot, &seen, &target).map_err(unfit)? {
+        let seen = seen(&proxies, &tables, slot).map_err(MoverError::unfit)?;
+        if let Origin::Source(addr, group) =
+            origin(slot, &seen, &target).map_err(MoverError::unfit)?
+        {
             origins.push((slot, addr, group));
         }
     }
     if origins.is_empty() {
-        return Err(unfit(format!("all of these slots are on {target} already")));
+        return Err(MoverError::unfit(format!("all of these slots are on {target} already")));
     }
     let sources = by_source(origins);
     let mut planned = Vec::new();
@@ -79,19 +80,17 @@ pub(crate) async fn accept(
         let found = conflict(moves.key_space, &tables, &moving, is_own, &new);
         let unmoved = unmoved(slots, &target, tables.iter().flatten());
         let transfer = plan(moves, new, slots, &request.options);
-        let transfer = choose_method(transfer, &unmoved, &reports)
-            .await
-            .map_err(|error| unfit(error.to_string()))?;
+        let transfer =
+            choose_method(transfer, &unmoved, &reports).await.map_err(MoverError::unfit)?;
         // The new move can wait for slots of other moves. Slots without a move would block it forever.
         if let Some(left) = found.as_ref().filter(|found| found.has_no_move && !transfer.is_copy())
         {
-            return Err(unfit(left.to_string()));
+            return Err(MoverError::unfit(left));
         }
         planned.push(Planned { transfer, unmoved, is_free: found.is_none() });
     }
     let batches = batches(&sources, &planned, request.options.slots_at_once);
-    let warning =
-        check_all(moves, planned, &request.options, (&proxies, &reports)).await.map_err(unfit)?;
+    let warning = check_all(moves, planned, &request.options, (&proxies, &reports)).await?;
     request.options.allow_broken_scripts = false;
     (request.options.allow_scripts, request.options.allow_other_clients) = (false, false);
     let group_there = tables.iter().flatten().find_map(|form| {
@@ -117,7 +116,8 @@ fn plan(
     slots: &SlotSet,
     options: &MoveOptions,
 ) -> KeyTransfer {
-    let (slots, options) = (slots.clone(), options.clone());
+    let slots = slots.clone();
+    let options = options.clone();
     let request = TransferRequest { source, target, slots, options, keeps_target: false };
     KeyTransfer::planned(request, context(moves, "check"))
 }
@@ -144,22 +144,22 @@ async fn check_all(
     planned: Vec<Planned>,
     options: &MoveOptions,
     (proxies, reports): (&[Named], &[ReadinessReport]),
-) -> Result<Option<String>, String> {
+) -> Result<Option<String>, MoverError> {
     let new = planned.iter().filter(|one| !one.unmoved.is_empty() && !options.allow_other_clients);
     let sources = Vec::from_iter(new.map(|one| one.transfer.request().source.clone()));
     if !options.allow_broken_scripts {
-        transfer::check_scripts(planned.iter().map(|one| one.unmoved.len()).sum(), 1, reports)?;
+        let slots = planned.iter().map(|one| one.unmoved.len()).sum();
+        transfer::check_scripts(slots, 1, reports).map_err(MoverError::unfit)?;
     }
     let context = context(moves, "check");
     let is_ready = reports.iter().any(ReadinessReport::has_scripts)
         && crate::placement::reports(proxies)
             .await
             .is_ok_and(|all| transfer::is_ready(&all, &KeyUsage::default(), &context.placement));
-    let warning =
-        check_transfers(planned, reports, is_ready).await.map_err(|error| error.to_string())?;
+    let warning = check_transfers(planned, reports, is_ready).await.map_err(MoverError::unfit)?;
     let others = OtherClients::find(sources, reports, &context).await;
     match others.risk() {
-        Some(risk) => Err(format!("{risk}. {OTHER_CLIENTS_ADVICE}")),
+        Some(risk) => Err(MoverError::unfit(format!("{risk}. {OTHER_CLIENTS_ADVICE}"))),
         None => Ok(joined(warning, others.warning())),
     }
 }

@@ -135,7 +135,7 @@ pub struct AwaitSlots;
 #[rtype(result = "()")]
 struct NextMove;
 
-/// See the module.
+/// Accepts the requests for moves on a proxy, and runs the moves one by one.
 pub struct MoverActor {
     pub(crate) moves: Rc<Moves>,
     leases: Rc<Leases>,
@@ -171,7 +171,8 @@ impl Actor for MoverActor {
         for lock in &self.open_locks {
             self.leases.watch(lock.clone());
         }
-        let (moves, me) = (Rc::clone(&self.moves), ctx.address());
+        let moves = Rc::clone(&self.moves);
+        let me = ctx.address();
         let open_locks = self.open_locks.clone();
         net::spawn(async move {
             rejoin::rejoin(&moves, &open_locks).await;
@@ -183,7 +184,8 @@ impl Actor for MoverActor {
             #[expect(clippy::disallowed_methods, reason = "BOUND: once")]
             me.do_send(NextMove);
         });
-        let (moves, me) = (Rc::clone(&self.moves), ctx.address());
+        let moves = Rc::clone(&self.moves);
+        let me = ctx.address();
         net::spawn(async move {
             loop {
                 moves.has_waiting.notified().await;
@@ -402,7 +404,9 @@ impl MoverActor {
 
     fn run(&self, run: &Rc<Run>, ctx: &Context<Self>) {
         run.is_running.set(true);
-        let (moves, run, me) = (Rc::clone(&self.moves), Rc::clone(run), ctx.address());
+        let moves = Rc::clone(&self.moves);
+        let run = Rc::clone(run);
+        let me = ctx.address();
         info!(moves.deps.log, "move starts"; "move" => run.record.borrow().id);
         net::spawn(async move {
             engine::run(moves, run).await;

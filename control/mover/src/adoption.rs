@@ -112,7 +112,8 @@ fn check_participants(moves: &Moves, lost: &LostMove) -> Result<(), MoverError> 
         return Ok(());
     }
     let text = format!(
-        "slots {} also migrate on {}: add it with `--proxy`, or declare it lost with `slots forget`",
+        "slots {} also migrate on {}: add it with `--proxy`, or declare it lost with `slots \
+         forget`",
         lost.request.slots,
         missing.join(", ")
     );
@@ -144,8 +145,12 @@ pub(crate) async fn check_adopted(moves: &Moves, run: &Run) {
     for addr in others {
         let state = moves.deps.fleet.proxy(&addr).mover().await;
         if state.is_ok_and(|state| state.adopted.contains(&key)) {
-            warn!(moves.deps.log, "another proxy has adopted this move, it ends here"; "move" => &key,
-                "proxy" => &addr);
+            warn!(
+                moves.deps.log,
+                "another proxy has adopted this move, it ends here";
+                "move" => &key,
+                "proxy" => &addr
+            );
             *run.adopter.borrow_mut() = Some(addr);
             // The other batches end as well.
             run.changed.notify_waiters();

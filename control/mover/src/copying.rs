@@ -23,6 +23,7 @@ use transfer::{Leftovers, SlotCopy, check_clients};
 
 use crate::accept::ask_readiness;
 use crate::engine::{note_error, save};
+use crate::error::{AskError, StepError};
 use crate::steps::{Named, ask_tables, proxies, with_batch};
 use crate::work::Work;
 use crate::{direction, lock};
@@ -56,29 +57,22 @@ pub(crate) async fn begin(
     work: &Work,
     is_unmoved: bool,
     is_target_new: bool,
-) -> Result<bool, String> {
+) -> Result<bool, StepError> {
     if !is_unmoved {
         work.transfer().exclude_copy(PARTLY_MOVED.to_owned());
     }
-    let transfer = work.transfer().with_chosen_method().await.map_err(text)?;
+    let transfer = work.transfer().with_chosen_method().await?;
     if transfer.is_copy() {
-        let run_ids = transfer.run_ids().await.map_err(text)?;
+        let run_ids = transfer.run_ids().await?;
         with_batch(work, |batch| batch.run_ids = run_ids);
-        return transfer
-            .with_new_target(is_target_new)
-            .prepare_copy()
-            .await
-            .map(|()| true)
-            .map_err(text);
+        transfer.with_new_target(is_target_new).prepare_copy().await?;
+        return Ok(true);
     }
     let request = work.run.record.borrow().request.clone();
-    let reports = ask_readiness(&proxies_of(work), &request).await.map_err(text)?;
+    let reports = ask_readiness(&proxies_of(work), &request).await.map_err(StepError::NotReady)?;
     let refusal = transfer.copy_refusal().unwrap_or("the slots are not copied").to_owned();
     if check_clients(&[transfer], &reports, false).await.is_err() {
-        return Err(format!(
-            "{refusal}. Clients use scripts, so keys only move one by one with a confirmation: correct the cause. Or, if \
-             the scripts declare all keys, cancel this move and request it with `--method migrate`"
-        ));
+        return Err(StepError::ScriptsNeedCopy { refusal });
     }
     warn!(work.log, "keys move one by one"; "slots" => %work.slots, "reason" => &refusal);
     work.run.warning.replace(Some(fallback_warning(&refusal)));
@@ -96,17 +90,15 @@ pub(crate) async fn catch_up(work: &Work, state: &mut CopyState) -> Option<MoveE
         let mut copy = match std::mem::take(state) {
             CopyState::Ended => return Ok(None),
             CopyState::Prepared => {
-                let copy = SlotCopy::connect(&[work.transfer()], work.moves.directory())
-                    .await
-                    .map_err(text)?;
+                let copy = SlotCopy::connect(&[work.transfer()], work.moves.directory()).await?;
                 // ORDER: a newer move ends the connections that exist when it begins.
                 check_unchanged(work).await?;
                 Box::new(copy)
             }
             CopyState::Running(copy) => copy,
         };
-        copy.catch_up().await.map_err(text)?;
-        Ok::<_, String>(Some(copy))
+        copy.catch_up().await?;
+        Ok::<_, StepError>(Some(copy))
     };
     let cancelled = async {
         while !work.run.record.borrow().is_cancelled {
@@ -124,17 +116,17 @@ pub(crate) async fn catch_up(work: &Work, state: &mut CopyState) -> Option<MoveE
             return Some(MoveEvent::CaughtUp);
         }
         Ok(None) => {}
-        Err(error) => note_error(&work.moves, &work.run, work.index, &error),
+        Err(error) => note_error(&work.moves, &work.run, work.index, &error.to_string()),
     }
     Some(MoveEvent::CopyFailed)
 }
 
 /// Locks the slots, and completes the copy.
-pub(crate) async fn hold(work: &Work, state: &mut CopyState) -> Result<MoveEvent, String> {
+pub(crate) async fn hold(work: &Work, state: &mut CopyState) -> Result<MoveEvent, StepError> {
     let CopyState::Running(copy) = state else { return Ok(MoveEvent::NotAllAgreed) };
     let settled = match lock::lock(work).await? {
         MoveEvent::AllAgreed => {
-            copy.settle(async { _ = lock::revert(work).await }).await.map_err(text)
+            copy.settle(async { _ = lock::revert(work).await }).await.map_err(StepError::from)
         }
         // A proxy refuses the lock if the slots have another source by now.
         _ => {
@@ -153,40 +145,40 @@ pub(crate) async fn hold(work: &Work, state: &mut CopyState) -> Result<MoveEvent
         Ok(None) => {}
         Err(error) => {
             *state = CopyState::Ended;
-            note_error(&work.moves, &work.run, work.index, &error);
+            note_error(&work.moves, &work.run, work.index, &error.to_string());
         }
     }
     Ok(MoveEvent::NotAllAgreed)
 }
 
 /// Checks that the source serves the slots, and that no other move has them.
-async fn check_unchanged(work: &Work) -> Result<(), String> {
+async fn check_unchanged(work: &Work) -> Result<(), StepError> {
     let proxies = proxies_of(work);
     if let Some(slot) = moved_by_others(work, &proxies).await?.iter().next() {
-        return Err(format!("slot {slot} is part of a move that another proxy runs"));
+        return Err(StepError::MovedByOther(slot));
     }
     check_source(work, &ask_tables(&proxies).await?)
 }
 
-fn check_source(work: &Work, tables: &[Vec<SlotForm>]) -> Result<(), String> {
+fn check_source(work: &Work, tables: &[Vec<SlotForm>]) -> Result<(), StepError> {
     let mut forms =
         tables.iter().flatten().filter(|form| !form.locked && work.slot_of_batch(form).is_some());
     match forms
         .find(|form| form.backend_addr != work.source.as_str() || !form.migrate_from.is_empty())
     {
-        Some(form) => Err(format!("slot {} is no longer served by {} alone", form.id, work.source)),
+        Some(form) => Err(StepError::SourceChanged { slot: form.id, server: work.source.clone() }),
         None => Ok(()),
     }
 }
 
 /// The slots of the batch that belong to moves of other proxies.
-async fn moved_by_others(work: &Work, proxies: &[Named]) -> Result<SlotSet, String> {
+async fn moved_by_others(work: &Work, proxies: &[Named]) -> Result<SlotSet, AskError> {
     let moving = direction::moving(proxies.get(1..).unwrap_or_default()).await?;
     Ok(SlotSet::of(moving.iter().filter(|slot| work.slots.contains(*slot)).collect()))
 }
 
 /// Deletes the keys of the slots on the server that does not serve them. A cancelled move gives up if that keeps failing.
-pub(crate) async fn delete(work: &Work) -> Result<Option<MoveEvent>, String> {
+pub(crate) async fn delete(work: &Work) -> Result<Option<MoveEvent>, StepError> {
     let is_copy = work.phase() == Some(MovePhase::Discarding);
     let phase = if is_copy { CopyPhase::Discarding } else { CopyPhase::Cleaning };
     with_batch(work, |batch| batch.copy = Some(phase.into()));
@@ -197,15 +189,14 @@ pub(crate) async fn delete(work: &Work) -> Result<Option<MoveEvent>, String> {
     let transfer = if is_copy { work.transfer().reversed() } else { work.transfer() };
     let server = transfer.request().source.clone();
     let attempt = async || {
-        let mut leftovers = Leftovers::connect(transfer.clone()).await.map_err(text)?;
+        let mut leftovers = Leftovers::connect(transfer.clone()).await?;
         let run_ids = with_batch(work, |batch| batch.run_ids.clone()).unwrap_or_default();
-        let switch = with_batch(work, |batch| batch.switch.clone()).flatten().filter(|_| !is_copy);
-        if let Some(reason) =
-            leftovers.reason_to_keep(&run_ids, switch.as_ref()).await.map_err(text)?
-        {
+        let switch =
+            if is_copy { None } else { with_batch(work, |batch| batch.switch.clone()).flatten() };
+        if let Some(reason) = leftovers.reason_to_keep(&run_ids, switch.as_ref()).await? {
             note_stray_keys(work, &server, &work.slots, &reason);
             with_batch(work, |batch| {
-                batch.kept_keys = work.run.warning.borrow().clone().filter(|_| !is_copy);
+                batch.kept_keys = if is_copy { None } else { work.run.warning.borrow().clone() };
             });
             return Ok(());
         }
@@ -221,11 +212,11 @@ pub(crate) async fn delete(work: &Work) -> Result<Option<MoveEvent>, String> {
         let others = work.slots.iter().filter(|slot| !served.contains(&slot.number()));
         let (taken, unused): (Vec<_>, Vec<_>) =
             others.partition(|slot| locked.contains(&slot.number()) || moving.contains(*slot));
-        leftovers.delete(&SlotSet::of(unused)).await.map_err(text)?;
+        leftovers.delete(&SlotSet::of(unused)).await?;
         if !taken.is_empty() {
             note_stray_keys(work, &server, &SlotSet::of(taken), "another move has the slots");
         }
-        Ok::<_, String>(())
+        Ok::<_, StepError>(())
     };
     let mut end = None;
     while let Err(error) = attempt().await {
@@ -233,7 +224,7 @@ pub(crate) async fn delete(work: &Work) -> Result<Option<MoveEvent>, String> {
             return Err(error);
         }
         if Instant::now() >= *end.get_or_insert(Instant::now() + CANCEL_PATIENCE) {
-            note_stray_keys(work, &server, &work.slots, &error);
+            note_stray_keys(work, &server, &work.slots, &error.to_string());
             break;
         }
         sleep(CANCEL_PATIENCE / 10).await;
@@ -242,7 +233,13 @@ pub(crate) async fn delete(work: &Work) -> Result<Option<MoveEvent>, String> {
 }
 
 fn note_stray_keys(work: &Work, server: &BackendAddr, slots: &SlotSet, reason: &str) {
-    warn!(work.log, "a move leaves stray keys"; "server" => %server, "slots" => %slots, "reason" => reason);
+    warn!(
+        work.log,
+        "a move leaves stray keys";
+        "server" => %server,
+        "slots" => %slots,
+        "reason" => reason
+    );
     work.run.warning.replace(Some(format!(
         "{server} keeps stray keys of slots {slots}, which it does not serve: {reason}"
     )));
@@ -264,8 +261,8 @@ pub(crate) async fn follow_failovers(work: &Work, tables: &[Vec<SlotForm>]) -> b
     if source_group == target_group {
         return false;
     }
-    let (source, target) =
-        (replacement(source_group, &work.source), replacement(target_group, &work.target));
+    let source = replacement(source_group, &work.source);
+    let target = replacement(target_group, &work.target);
     let Some(new) = source.as_ref().or(target.as_ref()) else { return false };
     info!(work.log, "a server of a move was replaced, using the new one"; "new" => %new);
     if let Some(source) = source {
@@ -276,8 +273,4 @@ pub(crate) async fn follow_failovers(work: &Work, tables: &[Vec<SlotForm>]) -> b
     }
     save(&work.moves).await;
     true
-}
-
-fn text(error: impl std::fmt::Display) -> String {
-    error.to_string()
 }

@@ -32,6 +32,7 @@ use transfer::{reason_to_turn, rollback_refusal};
 
 use crate::ControlError;
 use crate::engine::save;
+use crate::error::AskError;
 use crate::moves::{Moves, Run};
 use crate::record::{Batch, MoveRecord};
 use crate::steps::{Named, ask_tables, proxies, with_batch};
@@ -51,7 +52,8 @@ pub(crate) struct Conflict {
 
 impl fmt::Display for Conflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (slots, Direction { source, target }) = (&self.slots, &self.direction);
+        let slots = &self.slots;
+        let Direction { source, target } = &self.direction;
         write!(
             f,
             "slots {slots} migrate from {source} to {target}, and servers that migrate to each "
@@ -104,15 +106,16 @@ pub(crate) fn conflict(
 }
 
 fn direction(form: &SlotForm) -> Option<Direction> {
-    let (source, target) = (form.migrate_from.parse().ok()?, form.backend_addr.parse().ok()?);
+    let source = form.migrate_from.parse().ok()?;
+    let target = form.backend_addr.parse().ok()?;
     Some(Direction { source, target })
 }
 
 /// The slots of all open moves of some proxies.
-pub(crate) async fn moving(proxies: &[Named]) -> Result<SlotSet, String> {
+pub(crate) async fn moving(proxies: &[Named]) -> Result<SlotSet, AskError> {
     let mut moving = Vec::new();
     for (_, proxy) in proxies {
-        let state = proxy.mover().await.map_err(|error| format!("{}: {error}", proxy.name()))?;
+        let state = proxy.mover().await.map_err(|error| AskError::of(&**proxy, error))?;
         moving.extend(state.moving.iter());
     }
     Ok(SlotSet::of(moving))
@@ -123,7 +126,7 @@ async fn conflict_of(
     work: &Work,
     own: &SlotSet,
     new: &Direction,
-) -> Result<Option<Conflict>, String> {
+) -> Result<Option<Conflict>, AskError> {
     let others = work.run.record.borrow().request.proxies.clone();
     let proxies = proxies(&work.moves, &others);
     let tables = ask_tables(&proxies).await?;
@@ -143,7 +146,8 @@ async fn drop_superseded(work: &Work, tables: &[Vec<SlotForm>], taken: &SlotSet)
     let mut dropped = Vec::new();
     {
         let mut record = work.run.record.borrow_mut();
-        let (target, group) = (record.target.clone(), i64::from(record.target_group));
+        let target = record.target.clone();
+        let group = i64::from(record.target_group);
         let is_superseded = |slot: SlotId| {
             let forms = tables.iter().flatten().filter(|form| form.id == slot.number());
             forms.filter(|form| !form.migrate_from.is_empty() && !form.locked).any(|form| {
@@ -178,7 +182,7 @@ async fn drop_superseded(work: &Work, tables: &[Vec<SlotForm>], taken: &SlotSet)
 
 /// Leaves slots to the moves that other proxies have accepted while this one was away. Two copies of a slot would wait for each
 /// other, and a move would delete the keys that the other one has just moved, as stray keys.
-async fn yield_to_others(work: &Work) -> Result<(), String> {
+async fn yield_to_others(work: &Work) -> Result<(), AskError> {
     let request = work.run.record.borrow().request.clone();
     // The adopted move gives way if its proxy returns. An adoption deletes no stray keys.
     if request.adopts.is_some() {
@@ -191,7 +195,7 @@ async fn yield_to_others(work: &Work) -> Result<(), String> {
 }
 
 /// Whether a batch may start now. If not, waits a moment and reports the reason.
-pub(crate) async fn is_free(work: &Work) -> Result<bool, String> {
+pub(crate) async fn is_free(work: &Work) -> Result<bool, AskError> {
     let reason = match overtaking(work) {
         Some(id) => Some(format!("move {id} of this proxy, which runs first")),
         // A copy blocks no server.
@@ -239,7 +243,7 @@ fn overtaking(work: &Work) -> Option<u64> {
     };
     let runs = work.moves.runs();
     let mut others = runs.iter().filter(|run| run.is_working() && run.record.borrow().id != own);
-    others.next().filter(|_| !has_turned).map(|run| run.record.borrow().id)
+    if has_turned { None } else { others.next().map(|run| run.record.borrow().id) }
 }
 
 /// Records what a batch waits for.

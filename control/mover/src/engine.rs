@@ -199,7 +199,7 @@ async fn run_batch(moves: &Rc<Moves>, run: &Rc<Run>, index: usize) {
             }
             Ok(None) => {}
             Err(error) => {
-                note_error(moves, run, index, &error);
+                note_error(moves, run, index, &error.to_string());
                 check_adopted(moves, run).await;
                 if run.record.borrow().is_cancelled {
                     drop_changed_slots(moves, run, index).await;
@@ -319,13 +319,15 @@ async fn count_keys(moves: &Rc<Moves>, run: &Rc<Run>) {
             return;
         }
         let of_batch = |batch: &Batch| {
-            let (source, group) = (batch.source.clone(), batch.source_group);
+            let source = batch.source.clone();
+            let group = batch.source_group;
             let slots: Vec<SlotId> = batch.slots.iter().collect();
             slots.into_iter().map(move |slot| (slot, source.clone(), group))
         };
         by_source(record.batches.iter().flat_map(of_batch))
     };
-    let (mut total, context) = (0, context(moves, "count"));
+    let mut total = 0;
+    let context = context(moves, "count");
     let time =
         run.record.borrow().batches.iter().any(|batch| batch.is_copy).then_some(ESTIMATE_TIME);
     let must_stop = || run.record.borrow().is_cancelled;

@@ -1,7 +1,13 @@
-//! Errors of requests to the mover, by what the caller can do about them.
+//! Errors of requests to the mover, by what the caller can do about them, and errors of the steps
+//! of a batch.
 
+use routing::{BackendAddr, SlotId};
 use thiserror::Error;
+use tokio::task::JoinError;
+use transfer::TransferError;
 
+use crate::control::{ControlError, ProxyControl};
+use crate::forms::SlotError;
 use crate::state_file::StateError;
 
 /// Why a request failed. Nothing has changed, except with [`MoverError::Unsaved`].
@@ -35,8 +41,8 @@ pub enum MoverError {
     Ended(u64),
     /// The proxy that is to be forgotten is running.
     #[error(
-        "{0} is running, and would continue to serve its old assignments: stop that proxy first, or \
-         include it in the moves that wait for it"
+        "{0} is running, and would continue to serve its old assignments: stop that proxy first, \
+         or include it in the moves that wait for it"
     )]
     Running(String),
     /// The change has taken effect, but will be lost when the process ends.
@@ -59,4 +65,65 @@ pub enum MoverError {
     /// The journal could not be written or read.
     #[error(transparent)]
     State(#[from] StateError),
+}
+
+impl MoverError {
+    /// [`MoverError::Unfit`] with the text of `reason`.
+    pub(crate) fn unfit(reason: impl std::fmt::Display) -> Self {
+        Self::Unfit { text: reason.to_string() }
+    }
+}
+
+/// Why a question to a proxy has no answer.
+#[derive(Debug, Error)]
+pub(crate) enum AskError {
+    /// The request to the proxy with this name has failed.
+    #[error("{name}: {error}")]
+    Proxy { name: String, error: ControlError },
+    /// A request to this proxy itself has failed.
+    #[error(transparent)]
+    Own(ControlError),
+    /// The task that asked has ended without a result.
+    #[error(transparent)]
+    Task(#[from] JoinError),
+}
+
+impl AskError {
+    /// The error of a request, with the name of its proxy.
+    pub(crate) fn of(proxy: &dyn ProxyControl, error: ControlError) -> Self {
+        Self::Proxy { name: proxy.name().to_owned(), error }
+    }
+}
+
+/// Why a step of a batch has failed. The operator sees the text as the error of the batch.
+#[derive(Debug, Error)]
+pub(crate) enum StepError {
+    #[error("no such batch")]
+    NoBatch,
+    #[error("the source was replaced by {0}: cancel this move")]
+    SourceReplaced(BackendAddr),
+    #[error("slot {0} is locked")]
+    Locked(SlotId),
+    #[error("slot {0} is part of a move that another proxy runs")]
+    MovedByOther(SlotId),
+    #[error("slot {slot} is no longer served by {server} alone")]
+    SourceChanged { slot: u16, server: BackendAddr },
+    /// The slots cannot be copied, for the reason in `refusal`, and scripts forbid the fallback.
+    #[error(
+        "{refusal}. Clients use scripts, so keys only move one by one with a confirmation: \
+         correct the cause. Or, if the scripts declare all keys, cancel this move and request it \
+         with `--method migrate`"
+    )]
+    ScriptsNeedCopy { refusal: String },
+    /// The proxies do not pass the checks of a request any more.
+    #[error(transparent)]
+    NotReady(MoverError),
+    #[error(transparent)]
+    Slot(#[from] SlotError),
+    #[error(transparent)]
+    Ask(#[from] AskError),
+    #[error(transparent)]
+    Transfer(#[from] TransferError),
+    #[error(transparent)]
+    Journal(#[from] StateError),
 }

@@ -2,8 +2,44 @@
 
 use admin_api::{SlotForm, SlotSet};
 use routing::{BackendAddr, SlotId};
+use thiserror::Error;
 
 use crate::record::{Batch, MoveRecord};
+
+/// Why the slots that the proxies report do not allow a move.
+///
+/// A `state` is a text of [`describe`].
+#[derive(Debug, Error)]
+pub(crate) enum SlotError {
+    #[error("no proxy was asked")]
+    NoProxy,
+    #[error("{proxy} does not report slot {slot}")]
+    NotReported { slot: SlotId, proxy: String },
+    #[error(
+        "slot {slot} is {state} for {proxy} and {other_state} for {other}: fill it alike first"
+    )]
+    Differs { slot: SlotId, proxy: String, state: String, other: String, other_state: String },
+    #[error("slot {0} is offline: fill it first, there is nothing to move")]
+    Offline(SlotId),
+    #[error(
+        "slot {slot} is locked at {proxy}: the dashboard or operator that locked it has to \
+         unlock it first"
+    )]
+    Locked { slot: SlotId, proxy: String },
+    #[error("slot {slot} is already {state}: finish that first")]
+    MigratesElsewhere { slot: SlotId, state: String },
+    #[error("slot {0} has no usable address")]
+    InvalidSource(SlotId),
+    #[error("some proxies have another primary than {0} by now, others not")]
+    PartlyReplaced(BackendAddr),
+    #[error("no address")]
+    InvalidReplacement,
+    #[error(
+        "slot {slot} is {state} for {proxy}, but this move has filled it differently: fill it \
+         back or cancel the move"
+    )]
+    Changed { slot: u16, proxy: String, state: String },
+}
 
 /// Where the keys of a slot are, according to all proxies.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,14 +58,14 @@ pub(crate) fn origin(
     slot: SlotId,
     seen: &[(&str, &SlotForm)],
     target: &BackendAddr,
-) -> Result<Origin, String> {
+) -> Result<Origin, SlotError> {
     // If the proxy that ran a move was lost while it finished the slots, some proxies have removed the
     // source and others have not. A new move to the same target can finish the slots.
     let is_on_target = seen.iter().all(|(_, form)| form.backend_addr == target.as_str());
     let has_source = |(_, form): &&(&str, &SlotForm)| !form.migrate_from.is_empty();
-    let with_source = seen.iter().find(has_source).filter(|_| is_on_target);
+    let with_source = if is_on_target { seen.iter().find(has_source) } else { None };
     let Some((first_name, first)) = with_source.or(seen.first()) else {
-        return Err("no proxy was asked".to_owned());
+        return Err(SlotError::NoProxy);
     };
     let differs = |(_, other): &&(&str, &SlotForm)| {
         let is_finished = is_on_target && other.migrate_from.is_empty();
@@ -37,19 +73,20 @@ pub(crate) fn origin(
         other.backend_addr != first.backend_addr || has_other_source
     };
     if let Some((name, other)) = seen.iter().find(differs) {
-        let (one, two) = (words(first), words(other));
-        return Err(format!(
-            "slot {slot} is {one} for {first_name} and {two} for {name}: fill it alike first"
-        ));
+        return Err(SlotError::Differs {
+            slot,
+            proxy: (*first_name).to_owned(),
+            state: describe(first),
+            other: (*name).to_owned(),
+            other_state: describe(other),
+        });
     }
     if first.backend_addr.is_empty() {
-        return Err(format!("slot {slot} is offline: fill it first, there is nothing to move"));
+        return Err(SlotError::Offline(slot));
     }
     let (text, group) = if first.migrate_from.is_empty() {
         if let Some((name, _)) = seen.iter().find(|(_, form)| form.locked) {
-            return Err(format!(
-                "slot {slot} is locked at {name}: the dashboard or operator that locked it has to unlock it first"
-            ));
+            return Err(SlotError::Locked { slot, proxy: (*name).to_owned() });
         }
         if is_on_target {
             return Ok(Origin::Target);
@@ -59,14 +96,14 @@ pub(crate) fn origin(
         // An earlier move has ended before all keys had moved.
         (&first.migrate_from, first.migrate_from_group_id)
     } else {
-        let words = words(first);
-        return Err(format!("slot {slot} is already {words}: finish that first"));
+        return Err(SlotError::MigratesElsewhere { slot, state: describe(first) });
     };
-    let source = text.parse().map_err(|_| format!("slot {slot} has no usable address"))?;
+    let source = text.parse().map_err(|_| SlotError::InvalidSource(slot))?;
     Ok(Origin::Source(source, u32::try_from(group).unwrap_or(0)))
 }
 
-fn words(form: &SlotForm) -> String {
+/// Where a slot is, in words for an error.
+fn describe(form: &SlotForm) -> String {
     match (form.backend_addr.as_str(), form.migrate_from.as_str()) {
         ("", _) => "offline".to_owned(),
         (primary, "") => format!("on {primary}"),
@@ -77,7 +114,7 @@ fn words(form: &SlotForm) -> String {
 /// The result of comparing the slots of the proxies with what this move has filled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Agreed {
-    /// They are equal.
+    /// The proxies have the slots that this move has filled.
     Yes,
     /// Sentinels have replaced the target, and every proxy uses the new one.
     Replaced(BackendAddr),
@@ -94,7 +131,7 @@ pub(crate) fn agreed<'f>(
     target: &BackendAddr,
     group: u32,
     may_be_finished: bool,
-) -> Result<Agreed, String> {
+) -> Result<Agreed, SlotError> {
     let mut replaced: Option<&str> = None;
     let mut has_old = false;
     for (name, form) in forms {
@@ -114,20 +151,15 @@ pub(crate) fn agreed<'f>(
     }
     match replaced {
         None => Ok(Agreed::Yes),
-        Some(_) if has_old => {
-            Err(format!("some proxies have another primary than {target} by now, others not"))
-        }
-        Some(text) => text.parse().map(Agreed::Replaced).map_err(|_| "no address".to_owned()),
+        Some(_) if has_old => Err(SlotError::PartlyReplaced(target.clone())),
+        Some(text) => text.parse().map(Agreed::Replaced).map_err(|_| SlotError::InvalidReplacement),
     }
 }
 
-fn changed(name: &str, form: &SlotForm) -> String {
-    let (slot, words) = (form.id, words(form));
+fn changed(name: &str, form: &SlotForm) -> SlotError {
     let locked = if form.locked { ", locked" } else { "" };
-    format!(
-        "slot {slot} is {words}{locked} for {name}, but this move has filled it differently: fill it \
-         back or cancel the move"
-    )
+    let state = format!("{}{locked}", describe(form));
+    SlotError::Changed { slot: form.id, proxy: name.to_owned(), state }
 }
 
 /// The slots of a batch while they migrate; after their switch if they are copied.
@@ -213,6 +245,7 @@ mod tests {
         let names = ["p:1", "p:2"];
         let seen: Vec<(&str, &SlotForm)> = names.into_iter().zip(&forms).collect();
         let origin = origin(SlotId::new(7).unwrap(), &seen, &"t:1".parse().unwrap());
+        let origin = origin.map_err(|error| error.to_string());
         assert_eq!(
             origin.as_ref().map_err(String::as_str),
             expected.as_ref().map_err(|text| *text)
@@ -240,7 +273,8 @@ mod tests {
         let other = r#"{"id":7,"backend_addr":"u:1","migrate_from":"s:1"}"#;
         check(&[other], Err("slot 7 is already migrating from s:1 to u:1: finish that first"));
         let locked = r#"{"id":7,"backend_addr":"s:1","locked":true}"#;
-        let text = "slot 7 is locked at p:1: the dashboard or operator that locked it has to unlock it first";
+        let text = "slot 7 is locked at p:1: the dashboard or operator that locked it has to \
+             unlock it first";
         check(&[locked], Err(text));
     }
 
@@ -252,21 +286,22 @@ mod tests {
             let named = forms.iter().map(|form| ("p:1", form));
             let agreed = agreed(named, &source, &target, 3, may_be_finished);
             let expected = expected.map_err(str::to_owned);
-            assert_eq!(agreed, expected);
+            assert_eq!(agreed.map_err(|error| error.to_string()), expected);
         };
         let migrating = r#"{"id":7,"backend_addr":"t:1","migrate_from":"s:1"}"#;
         let finished = r#"{"id":7,"backend_addr":"t:1"}"#;
         let new = r#"{"id":7,"backend_addr":"u:1","backend_addr_group_id":3,"migrate_from":"s:1"}"#;
         check(&[migrating, migrating], false, Ok(Agreed::Yes));
         check(&[migrating, finished], true, Ok(Agreed::Yes));
-        let text = "slot 7 is on t:1 for p:1, but this move has filled it differently: fill it back or cancel the move";
+        let text = "slot 7 is on t:1 for p:1, but this move has filled it differently: fill it \
+             back or cancel the move";
         check(&[migrating, finished], false, Err(text));
         check(&[new, new], false, Ok(Agreed::Replaced("u:1".parse().unwrap())));
         let text = "some proxies have another primary than t:1 by now, others not";
         check(&[migrating, new], false, Err(text));
         let other = r#"{"id":7,"backend_addr":"u:1","migrate_from":"s:1"}"#;
-        let text = "slot 7 is migrating from s:1 to u:1 for p:1, but this move has filled it differently: \
-                    fill it back or cancel the move";
+        let text = "slot 7 is migrating from s:1 to u:1 for p:1, but this move has filled it \
+             differently: fill it back or cancel the move";
         check(&[other], false, Err(text));
     }
 }

@@ -57,10 +57,10 @@ struct Read {
 }
 
 /// The text of the file.
-pub(crate) fn text(saved: &Saved) -> Result<Vec<u8>, String> {
+pub(crate) fn text(saved: &Saved) -> serde_json::Result<Vec<u8>> {
     let Saved { next_id, records: moves, forgotten, rule_change } = saved;
     let written = Written { format: FORMAT, next_id: *next_id, moves, forgotten, rule_change };
-    serde_json::to_vec_pretty(&written).map_err(|error| error.to_string())
+    serde_json::to_vec_pretty(&written)
 }
 
 /// Reads the file. Without a file there are no moves yet.

@@ -27,13 +27,25 @@ const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before the participants are asked again.
 const ASK_PAUSE: Duration = Duration::from_millis(500);
 
-/// See the module.
+/// Why a lock whose lease has expired has no outcome yet.
+#[derive(Debug, thiserror::Error)]
+enum SettleError {
+    /// This proxy could not change its own lock.
+    #[error(transparent)]
+    Own(#[from] ControlError),
+    /// The answers do not decide the outcome. Has the errors of the other participants.
+    #[error("{}", .0.join("; "))]
+    Undecided(Vec<String>),
+}
+
+/// The shared locks in which this proxy takes part. It settles those whose owner stops renewing
+/// the lease.
 pub(crate) struct Leases {
     fleet: Rc<dyn Fleet>,
     /// The most open locks: one for each slot.
     locks_max: usize,
     log: Logger,
-    /// By the id of the lock.
+    /// The watched locks, by their id.
     watched: RefCell<BTreeMap<String, Watched>>,
 }
 
@@ -99,7 +111,7 @@ impl Leases {
         }
         let mut last = String::new();
         loop {
-            match self.settle(&lock).await {
+            match self.settle(&lock).await.map_err(|error| error.to_string()) {
                 Ok(_) => break,
                 Err(error) if error == last => {}
                 Err(error) => {
@@ -114,20 +126,19 @@ impl Leases {
     }
 
     /// Finds the outcome of a lock and applies it.
-    async fn settle(&self, lock: &LockForm) -> Result<LockState, String> {
+    async fn settle(&self, lock: &LockForm) -> Result<LockState, SettleError> {
         let own = self.fleet.own();
         // INVARIANT K-4: the state of this proxy counts as an answer, so it is saved before the
         // others are asked.
-        let state = own.change_lock(LockOrder::Expire, lock.clone()).await;
-        let state = state.map_err(|error| error.to_string())?;
+        let state = own.change_lock(LockOrder::Expire, lock.clone()).await?;
         if !state.holds_requests() {
             return Ok(state);
         }
         let (answers, errors) = self.ask_others(lock, state).await;
-        let Some(order) = outcome(&answers) else { return Err(errors.join("; ")) };
+        let Some(order) = outcome(&answers) else { return Err(SettleError::Undecided(errors)) };
         info!(self.log, "the lease of a lock has expired, the proxies have agreed on the outcome";
             "lock" => &lock.id, "outcome" => order.name());
-        own.change_lock(order, lock.clone()).await.map_err(|error| error.to_string())
+        Ok(own.change_lock(order, lock.clone()).await?)
     }
 
     /// The answers of all participants in their order, and the errors.
@@ -146,7 +157,8 @@ impl Leases {
             } else if lost.contains(addr) {
                 *answer = ExpireResponse::Gone;
             } else {
-                let (proxy, lock) = (self.fleet.proxy(addr), lock.clone());
+                let proxy = self.fleet.proxy(addr);
+                let lock = lock.clone();
                 questions.spawn_local(async move {
                     let lock = LockForm { own_index: index, ..lock };
                     let asked = proxy.change_lock(LockOrder::Expire, lock);

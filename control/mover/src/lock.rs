@@ -25,6 +25,7 @@ use tokio::time::sleep;
 use crate::control::ControlError;
 use crate::direction;
 use crate::engine::note_error;
+use crate::error::StepError;
 use crate::forms::migrating_forms;
 use crate::silence::unless_silent;
 use crate::steps::{Named, has_turned, proxies, with_batch};
@@ -43,13 +44,13 @@ struct Answers {
 }
 
 /// Locks the slots on all proxies.
-pub(crate) async fn lock(work: &Work) -> Result<MoveEvent, String> {
+pub(crate) async fn lock(work: &Work) -> Result<MoveEvent, StepError> {
     if !with_batch(work, |batch| batch.is_lock_owner).unwrap_or_default() {
         return Ok(MoveEvent::NotAllAgreed);
     }
     // Before the lock, so that no client waits for an unreachable server or a full disk.
     fence(work).await?;
-    work.moves.reserve_space().await.map_err(|error| error.to_string())?;
+    work.moves.reserve_space().await?;
     take_ownership(work);
     let shared = SharedLock::of(work)?;
     let renewing = net::spawn(renew(shared.proxies.clone(), shared.lock.id.clone()));
@@ -66,7 +67,7 @@ pub(crate) async fn lock(work: &Work) -> Result<MoveEvent, String> {
 }
 
 /// Unlocks the slots on all proxies: they migrate.
-pub(crate) async fn unlock(work: &Work) -> Result<MoveEvent, String> {
+pub(crate) async fn unlock(work: &Work) -> Result<MoveEvent, StepError> {
     // Again: the proxies have sent requests to the old source until they were locked.
     fence(work).await?;
     let shared = SharedLock::of(work)?;
@@ -106,9 +107,9 @@ fn take_ownership(work: &Work) -> bool {
 
 /// Before keys move back, waits until the old source has executed all earlier commands. A late `MIGRATE`
 /// could otherwise move keys in the wrong direction.
-async fn fence(work: &Work) -> Result<(), String> {
+async fn fence(work: &Work) -> Result<(), StepError> {
     if has_turned(work) {
-        work.transfer().fence_target().await.map_err(|error| error.to_string())?;
+        work.transfer().fence_target().await?;
     }
     Ok(())
 }
@@ -121,7 +122,8 @@ async fn renew(proxies: Vec<Named>, id: String) {
         // BOUND: one renewal per proxy. A slow one is replaced by the next.
         renewals.abort_all();
         for (_, proxy) in &proxies {
-            let (proxy, id) = (Rc::clone(proxy), id.clone());
+            let proxy = Rc::clone(proxy);
+            let id = id.clone();
             renewals.spawn_local(async move { proxy.renew_lock(id).await });
         }
         while renewals.try_join_next().is_some() {}
@@ -129,9 +131,9 @@ async fn renew(proxies: Vec<Named>, id: String) {
 }
 
 impl SharedLock {
-    fn of(work: &Work) -> Result<Self, String> {
+    fn of(work: &Work) -> Result<Self, StepError> {
         let record = work.run.record.borrow();
-        let batch = record.batches.get(work.index).ok_or("no such batch")?;
+        let batch = record.batches.get(work.index).ok_or(StepError::NoBatch)?;
         let deps = &work.moves.deps;
         let id = format!("{}-{}-{}", record.key(&deps.name), work.index, batch.attempt);
         let participants = std::iter::once(deps.fleet.own_addr());
@@ -194,7 +196,8 @@ impl SharedLock {
         for index in usize::from(!is_alone)..self.proxies.len() {
             orders.spawn_local(self.order(index, LockOrder::Unlock));
         }
-        let (mut answers, mut may_advance) = (Answers::none(self.proxies.len()), !is_alone);
+        let mut answers = Answers::none(self.proxies.len());
+        let mut may_advance = !is_alone;
         while let Some(answer) = orders.join_next().await {
             let is_migrating = matches!(answer, Ok((_, Ok(LockState::Migrating))));
             if is_migrating && std::mem::take(&mut may_advance) {

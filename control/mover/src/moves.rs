@@ -66,14 +66,14 @@ pub(crate) struct Totals {
     pub(crate) big_keys: Cell<u64>,
 }
 
-/// See the module.
+/// The state that the actor of the mover shares with the tasks that run moves, on one thread.
 pub(crate) struct Moves {
     pub(crate) deps: MoverDependencies,
-    /// That of the proxy's slot table.
+    /// The key space of the proxy's slot table.
     pub(crate) key_space: KeySpace,
     path: PathBuf,
     next_id: Cell<u64>,
-    /// In the order of their ids.
+    /// The moves, in the order of their ids.
     runs: RefCell<Vec<Rc<Run>>>,
     /// Held during a write. Each write saves the state at its beginning.
     saving: Arc<Mutex<()>>,
@@ -129,9 +129,9 @@ pub(crate) struct Run {
     pub(crate) record: RefCell<MoveRecord>,
     /// Notified when the move is paused, resumed or cancelled, and when a batch has ended.
     pub(crate) changed: Notify,
-    /// Shared by all batches.
+    /// The limits of the transfers, shared by all batches.
     pub(crate) limits: Rc<TransferLimits>,
-    /// Also shared by all batches.
+    /// The notes of the transfers, shared by all batches.
     pub(crate) notes: Rc<TransferNotes>,
     /// What the checks of its request have found.
     pub(crate) warning: RefCell<Option<String>>,
@@ -349,7 +349,7 @@ impl Moves {
             forgotten: self.forgotten.borrow().clone(),
             rule_change: self.rule_change.borrow().clone(),
         };
-        let text = journal::text(&saved).map_err(|text| io(std::io::Error::other(text)))?;
+        let text = journal::text(&saved).map_err(|error| io(std::io::Error::other(error)))?;
         let path = self.path.clone();
         let written = state_file::spawn_blocking(move || {
             let result = action(&path, text);
@@ -413,7 +413,8 @@ impl Run {
         let mut record = self.record.borrow_mut();
         record.counts.keys_moved += keys;
         record.counts.bytes_moved += bytes;
-        let (keys, bytes) = (record.counts.keys_moved, record.counts.bytes_moved);
+        let keys = record.counts.keys_moved;
+        let bytes = record.counts.bytes_moved;
         self.rate.borrow_mut().sample(keys, bytes, Instant::now());
     }
 }

@@ -3,7 +3,7 @@
 //! Every lock has a higher sequence than all locks that its participants have seen before. So a
 //! restarted proxy can detect that slots migrated without it (`rejoin.rs`).
 
-/// See the module.
+/// The proxies that have shared a slot lock with this one, and the sequence of the newest lock.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Peers {
     /// The admin address by which they reach this proxy.

@@ -15,7 +15,7 @@ use transfer::{ProxyReports, RuleChange, SlotPrimaries, advise};
 
 use crate::accept::check_movers;
 use crate::actor::MoverActor;
-use crate::error::MoverError;
+use crate::error::{AskError, MoverError};
 use crate::moves::{Moves, Reserved};
 use crate::steps::{Named, ask_tables, proxies};
 use crate::work::context;
@@ -45,7 +45,7 @@ impl Handler<PlanRules> for MoverActor {
         let moves = Rc::clone(&self.moves);
         Box::pin(async move {
             let fleet = RuleFleet::meet(&moves, &order.0.proxies).await?;
-            fleet.edit(&fleet.own_rules().rules, &order.0, false).await.map_err(unfit)
+            fleet.edit(&fleet.own_rules().rules, &order.0, false).await.map_err(MoverError::unfit)
         })
     }
 }
@@ -68,28 +68,27 @@ impl Handler<SuggestRules> for MoverActor {
     }
 }
 
-fn unfit(text: String) -> MoverError {
-    MoverError::Unfit { text }
-}
-
 /// Completes the changes that an error or a crash has interrupted.
 pub(crate) async fn resume_changes(moves: Rc<Moves>) {
     moves.ready().await;
     let mut last = String::new();
     loop {
-        let others = moves
-            .rule_change
-            .borrow()
-            .clone()
-            .filter(|_| !moves.is_halted.get() && !moves.has_reserved());
-        if let Some(mut proxies) = others {
+        let others = moves.rule_change.borrow().clone();
+        if let Some(mut proxies) = others
+            && !moves.is_halted.get()
+            && !moves.has_reserved()
+        {
             proxies.retain(|addr| !moves.is_forgotten(addr));
             let request =
                 PlacementRequest { proxies, is_confirmed: true, ..PlacementRequest::default() };
             if let Err(error) = change(&moves, &request).await
                 && std::mem::replace(&mut last, error.to_string()) != last
             {
-                warn!(moves.deps.log, "a change of the placement rules is not complete"; "error" => %error);
+                warn!(
+                    moves.deps.log,
+                    "a change of the placement rules is not complete";
+                    "error" => %error
+                );
             }
         }
         tokio::time::sleep(RETRY_PAUSE).await;
@@ -102,8 +101,9 @@ async fn change(moves: &Rc<Moves>, request: &PlacementRequest) -> Result<RuleSet
     let _reserved = Reserved::take(moves, &slots)?;
     check_movers(moves, &proxies(moves, &request.proxies), &slots).await?;
     let fleet = RuleFleet::meet(moves, &request.proxies).await?;
-    let old = Box::pin(fleet.settle(request.is_confirmed)).await.map_err(unfit)?;
-    Ok(RuleSet::of(Box::pin(fleet.edit(&old, request, true)).await.map_err(unfit)?.rules))
+    let old = Box::pin(fleet.settle(request.is_confirmed)).await.map_err(MoverError::unfit)?;
+    let plan = Box::pin(fleet.edit(&old, request, true)).await.map_err(MoverError::unfit)?;
+    Ok(RuleSet::of(plan.rules))
 }
 
 /// The proxies of a change, beginning with this one.
@@ -118,16 +118,16 @@ struct RuleFleet<'f> {
 impl<'f> RuleFleet<'f> {
     async fn meet(moves: &'f Moves, others: &'f [String]) -> Result<Self, MoverError> {
         let proxies = proxies(moves, others);
-        let tables = ask_tables(&proxies).await.map_err(unfit)?;
+        let tables = ask_tables(&proxies).await.map_err(MoverError::unfit)?;
         if tables.iter().flatten().any(|slot| slot.locked || !slot.migrate_from.is_empty()) {
-            return Err(unfit("slots migrate: change the rules afterwards".to_owned()));
+            return Err(MoverError::unfit("slots migrate: change the rules afterwards"));
         }
         let mut all = tables
             .iter()
             .map(|table| SlotPrimaries::of(table.iter().map(|slot| slot.backend_addr.as_str())));
         let primaries = all.next().filter(|own| all.all(|other| other == *own));
         let primaries = primaries.ok_or_else(|| {
-            unfit("the proxies have different slots: give them the same ones first".to_owned())
+            MoverError::unfit("the proxies have different slots: give them the same ones first")
         })?;
         Ok(Self { moves, others, reports: reports(&proxies).await?, proxies, primaries })
     }
@@ -142,13 +142,13 @@ impl<'f> RuleFleet<'f> {
 
     /// Gives rules to all proxies. The journal has the change from before the first step until after the last one.
     async fn set(&self, set: RuleSet) -> Result<(), String> {
-        let journal =
-            async |entry: Option<Vec<String>>| match self.moves.rule_change.replace(entry.clone())
-                == entry
-            {
-                true => Ok(()),
-                false => self.moves.save().await.map_err(|error| error.to_string()),
-            };
+        let journal = async |entry: Option<Vec<String>>| {
+            let before = self.moves.rule_change.replace(entry.clone());
+            if before == entry {
+                return Ok(());
+            }
+            self.moves.save().await.map_err(|error| error.to_string())
+        };
         if set.next.is_some() {
             self.check_running()?;
             journal(Some(self.others.to_vec())).await?;
@@ -163,10 +163,8 @@ impl<'f> RuleFleet<'f> {
 
     /// Ends an interrupted change, and returns the rules that all proxies have afterwards.
     async fn settle(&self, is_confirmed: bool) -> Result<Vec<PlacementRule>, String> {
-        let (own, sets) = (
-            self.own_rules(),
-            Vec::from_iter(self.reports.iter().map(|(report, _)| report.placement.clone())),
-        );
+        let own = self.own_rules();
+        let sets = Vec::from_iter(self.reports.iter().map(|(report, _)| report.placement.clone()));
         // With one server, no rule can hide a key.
         let mut rules = settled(&sets)
             .or(self.primaries.are_same().then_some(&own.rules))
@@ -176,10 +174,9 @@ impl<'f> RuleFleet<'f> {
                  `slots.json` of another one to them",
             )?;
         // Keys only move while the rules are pending on all proxies.
-        if let Some(new) = own
-            .next
-            .as_ref()
-            .filter(|_| own.wait_ms.is_some() && sets.iter().all(|set| *set == own))
+        if let Some(new) = &own.next
+            && own.wait_ms.is_some()
+            && sets.iter().all(|set| *set == own)
         {
             let context = context(self.moves, "placement");
             let change = RuleChange {
@@ -210,15 +207,13 @@ impl<'f> RuleFleet<'f> {
         is_meant: bool,
     ) -> Result<RuleChangePlan, String> {
         // An interrupted change may have removed a rule already, or never have added it.
-        let known = self.reports.iter().flat_map(|(it, _)| {
-            it.placement.rules.iter().chain(it.placement.next.iter().flatten())
+        let known = self.reports.iter().flat_map(|(report, _)| {
+            report.placement.rules.iter().chain(report.placement.next.iter().flatten())
         });
         let mut edit = request.edit.clone();
         edit.remove.retain(|rule| old.contains(rule) || known.clone().all(|other| other != rule));
-        let (new, context) = (
-            edit.applied_to(old).map_err(|error| error.to_string())?,
-            context(self.moves, "placement"),
-        );
+        let new = edit.applied_to(old).map_err(|error| error.to_string())?;
+        let context = context(self.moves, "placement");
         let change = RuleChange {
             old,
             new: &new,
@@ -229,7 +224,9 @@ impl<'f> RuleFleet<'f> {
         };
         let plan = change.plan(&self.reports).await?;
         if is_meant {
-            confirm(plan.risk.as_ref().filter(|_| !request.is_confirmed))?;
+            if !request.is_confirmed {
+                confirm(plan.risk.as_ref())?;
+            }
             change
                 .run((&plan, request.is_confirmed), &self.reports, async |set| self.set(set).await)
                 .await?;
@@ -239,9 +236,10 @@ impl<'f> RuleFleet<'f> {
 }
 
 fn confirm(risk: Option<&String>) -> Result<(), String> {
-    risk.map_or(Ok(()), |risk| {
-        Err(format!("{risk}. To accept this, repeat the command with --yes"))
-    })
+    match risk {
+        Some(risk) => Err(format!("{risk}. To accept this, repeat the command with --yes")),
+        None => Ok(()),
+    }
 }
 
 /// The rules that all proxies can get without a search. One without pending rules has not begun the last change, or has
@@ -254,18 +252,19 @@ fn settled(sets: &[RuleSet]) -> Option<&[PlacementRule]> {
 /// Suggests rules for the clients of all named proxies.
 async fn suggest(moves: &Moves, request: &PlacementRequest) -> Result<PlacementAdvice, MoverError> {
     let all = reports(&proxies(moves, &request.proxies)).await?;
-    let table = moves.deps.fleet.own().slots().await.map_err(|error| unfit(error.to_string()))?;
+    let table = moves.deps.fleet.own().slots().await.map_err(MoverError::unfit)?;
     let primaries = SlotPrimaries::of(table.iter().map(|slot| slot.backend_addr.as_str()));
-    let (rules, context) = ((moves.deps.rules)().rules, context(moves, "placement"));
+    let rules = (moves.deps.rules)().rules;
+    let context = context(moves, "placement");
     advise(all, &KeyUsage::default(), (&rules, &request.spread), &primaries, &context)
         .await
-        .map_err(unfit)
+        .map_err(MoverError::unfit)
 }
 
 pub(crate) async fn reports(proxies: &[Named]) -> Result<Vec<ProxyReports>, MoverError> {
     let mut reports = Vec::new();
     for (_, proxy) in proxies {
-        let failed = |error| unfit(format!("{}: {error}", proxy.name()));
+        let failed = |error| MoverError::unfit(AskError::of(&**proxy, error));
         reports.push((
             proxy.placement().await.map_err(failed)?,
             proxy.readiness().await.map_err(failed)?,

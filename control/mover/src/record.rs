@@ -176,9 +176,12 @@ pub(crate) struct Difference {
 impl Batch {
     pub(crate) fn new(slots: SlotSet, source: BackendAddr, source_group: u32) -> Self {
         let BatchMove { phase, is_rolling_back, is_cancelled, is_copy } = BatchMove::default();
-        let (forward_method, keeps_target) = (0, false);
-        let (before, error) = (BTreeMap::new(), None);
-        let (waits_for, must_finish) = (None, false);
+        let forward_method = 0;
+        let keeps_target = false;
+        let before = BTreeMap::new();
+        let error = None;
+        let waits_for = None;
+        let must_finish = false;
         Self {
             slots,
             source,
@@ -337,7 +340,8 @@ impl MoveRecord {
 
     /// The source and the target of a batch, in the current direction.
     pub(crate) fn servers(&self, batch: &Batch) -> (BackendAddr, BackendAddr) {
-        let (source, target) = (batch.source.clone(), self.target.clone());
+        let source = batch.source.clone();
+        let target = self.target.clone();
         if batch.is_rolling_back { (target, source) } else { (source, target) }
     }
 

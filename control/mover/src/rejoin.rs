@@ -36,6 +36,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::control::ProxyControl;
+use crate::error::AskError;
 use crate::moves::{Moves, Run};
 use crate::recheck::recheck;
 use crate::record::MoveRecord;
@@ -81,7 +82,12 @@ async fn include_in_moves(moves: &Rc<Moves>, addr: &str) -> bool {
             "error" => %error);
         return false;
     }
-    info!(moves.deps.log, "moves include a restarted proxy"; "proxy" => addr, "moves" => runs.len());
+    info!(
+        moves.deps.log,
+        "moves include a restarted proxy";
+        "proxy" => addr,
+        "moves" => runs.len()
+    );
     true
 }
 
@@ -136,8 +142,11 @@ pub(crate) async fn rejoin(moves: &Rc<Moves>, open_locks: &[LockForm]) {
                 return;
             }
             Err(error) => {
-                warn!(moves.deps.log, "cannot update slots that migrated without this proxy, retrying";
-                    "error" => error);
+                warn!(
+                    moves.deps.log,
+                    "cannot update slots that migrated without this proxy, retrying";
+                    "error" => %error
+                );
                 sleep(RETRY_PAUSE).await;
             }
         }
@@ -167,7 +176,11 @@ pub(crate) async fn follow(moves: &Moves, adopter: &str) {
             return;
         }
         if !std::mem::replace(&mut is_logged, true) {
-            warn!(moves.deps.log, "waiting for the proxy that has adopted a move"; "proxy" => adopter);
+            warn!(
+                moves.deps.log,
+                "waiting for the proxy that has adopted a move";
+                "proxy" => adopter
+            );
         }
         sleep(RETRY_PAUSE).await;
     }
@@ -214,15 +227,15 @@ async fn copy_slots(
     moves: &Moves,
     from: &dyn ProxyControl,
     open_locks: &[LockForm],
-) -> Result<usize, String> {
+) -> Result<usize, AskError> {
     let own = moves.deps.fleet.own();
     let mut changed = 0;
     loop {
         // ORDER: the own table is read first. If slots are locked and unlocked in between, the other
         // table has their new assignments, and never older ones than the own table.
-        let here = own.slots().await.map_err(|error| error.to_string())?;
+        let here = own.slots().await.map_err(AskError::Own)?;
         let here: BTreeMap<u16, SlotForm> = here.into_iter().map(|form| (form.id, form)).collect();
-        let there = from.slots().await.map_err(|error| format!("{}: {error}", from.name()))?;
+        let there = from.slots().await.map_err(|error| AskError::of(from, error))?;
         if there.iter().any(|form| form.locked) {
             // The participants of the lock agree on its outcome within seconds.
             sleep(RETRY_PAUSE).await;
@@ -238,7 +251,7 @@ async fn copy_slots(
             let outcome =
                 if there.iter().any(has_advanced) { LockOrder::Advance } else { LockOrder::Revert };
             let ended = own.change_lock(outcome, lock.clone()).await;
-            ended.map_err(|error| error.to_string())?;
+            ended.map_err(AskError::Own)?;
             continue;
         }
         let is_new = |form: &SlotForm| here.get(&form.id).is_none_or(|own| !is_same(own, form));
@@ -248,7 +261,7 @@ async fn copy_slots(
             return Ok(changed);
         }
         changed += new.len();
-        own.fill(new).await.map_err(|error| error.to_string())?;
+        own.fill(new).await.map_err(AskError::Own)?;
     }
 }
 

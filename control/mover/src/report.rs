@@ -31,7 +31,8 @@ fn adopted(run: &Run) -> Option<String> {
 
 fn move_report(moves: &Moves, run: &Run, now: Instant) -> MoveReport {
     let record = run.record.borrow();
-    let save_error = moves.save_error.borrow().clone().filter(|_| record.ended_at.is_none());
+    let save_error =
+        if record.ended_at.is_none() { moves.save_error.borrow().clone() } else { None };
     MoveReport {
         id: record.id,
         state: record.state(run.is_running.get()).into(),
@@ -86,7 +87,8 @@ fn progress(record: &MoveRecord, run: &Run, now: Instant) -> Progress {
         clippy::cast_sign_loss,
         reason = "an estimate"
     )]
-    let eta_seconds = left.filter(|_| is_on_its_way).map(|left| (left as f64 / keys).ceil() as u64);
+    let eta_seconds =
+        if is_on_its_way { left.map(|left| (left as f64 / keys).ceil() as u64) } else { None };
     Progress {
         // A batch that was rolled back is also `Done`, but its slots are back on the source.
         slots_done: slots(|batch| {

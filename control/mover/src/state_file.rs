@@ -42,15 +42,20 @@ pub enum StateError {
         error: io::Error,
     },
     /// Another proxy uses the directory.
-    #[error("`{}` is in use by another proxy: stop it, or take over with --replace. A second proxy needs its own `state_dir`", path.display())]
+    #[error(
+        "`{}` is in use by another proxy: stop it, or take over with --replace. A second proxy \
+         needs its own `state_dir`",
+        path.display()
+    )]
     InUse {
         /// The directory.
         path: PathBuf,
     },
     /// A newer version wrote the file.
     #[error(
-        "`{}` has format {format}, and this version of Keyway only reads formats up to {known}: use the newer \
-         version that wrote it", path.display()
+        "`{}` has format {format}, and this version of Keyway only reads formats up to {known}: \
+         use the newer version that wrote it",
+        path.display()
     )]
     Newer {
         /// The file.
@@ -61,7 +66,10 @@ pub enum StateError {
         known: u64,
     },
     /// The content is invalid.
-    #[error("`{}` is damaged: {text}; repair it, or move it away and check the slots", path.display())]
+    #[error(
+        "`{}` is damaged: {text}; repair it, or move it away and check the slots",
+        path.display()
+    )]
     Damaged {
         /// The file.
         path: PathBuf,

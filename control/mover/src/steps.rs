@@ -25,7 +25,8 @@ use crate::control::ProxyControl;
 use crate::copying::{self, CopyState};
 use crate::direction;
 use crate::engine::{note_error, save};
-use crate::forms::{Agreed, Origin, agreed, final_forms, origin};
+use crate::error::{AskError, StepError};
+use crate::forms::{Agreed, Origin, SlotError, agreed, final_forms, origin};
 use crate::lock;
 use crate::moves::{Moves, Run};
 use crate::record::{Batch, OWN};
@@ -48,7 +49,7 @@ pub(crate) async fn take(
     index: usize,
     step: MoveStep,
     copy: &mut CopyState,
-) -> Result<Option<MoveEvent>, String> {
+) -> Result<Option<MoveEvent>, StepError> {
     let Some(work) = Work::of(moves, run, index) else { return Ok(None) };
     match step {
         MoveStep::Wait if !direction::is_free(&work).await? => Ok(None),
@@ -76,14 +77,14 @@ pub(crate) async fn take(
         }
         // If the target was replaced, the next step uses the new one.
         MoveStep::MoveKeys | MoveStep::CheckSource if !agree(&work).await? => Ok(None),
-        MoveStep::MoveKeys => move_keys(&work).await.map_err(|error| error.to_string()),
-        MoveStep::CheckSource => check_source(&work).await.map_err(|error| error.to_string()),
+        MoveStep::MoveKeys => Ok(move_keys(&work).await?),
+        MoveStep::CheckSource => Ok(check_source(&work).await?),
         MoveStep::Nothing => Ok(None),
     }
 }
 
 /// Checks whether the batch can start, and records the current slots of the proxies.
-async fn begin(work: &Work) -> Result<Option<MoveEvent>, String> {
+async fn begin(work: &Work) -> Result<Option<MoveEvent>, StepError> {
     if has_turned(work) {
         return Ok(Some(drop_changed_slots(work).await?.unwrap_or(MoveEvent::Begun)));
     }
@@ -94,13 +95,14 @@ async fn begin(work: &Work) -> Result<Option<MoveEvent>, String> {
         return Ok(None);
     }
     let group = with_batch(work, |batch| batch.source_group).unwrap_or_default();
-    let (mut on_target, mut elsewhere) = (Vec::new(), Vec::new());
+    let mut on_target = Vec::new();
+    let mut elsewhere = Vec::new();
     for slot in work.slots.iter() {
         let seen = seen(&proxies, &tables, slot)?;
         match origin(slot, &seen, &work.target)? {
             Origin::Source(addr, _) if addr == work.source => {}
             Origin::Source(addr, now) if now == group && group > 0 => {
-                return Err(format!("the source was replaced by {addr}: cancel this move"));
+                return Err(StepError::SourceReplaced(addr));
             }
             Origin::Source(..) => elsewhere.push(slot),
             Origin::Target => on_target.push(slot),
@@ -119,11 +121,11 @@ async fn begin(work: &Work) -> Result<Option<MoveEvent>, String> {
         return Ok(Some(MoveEvent::CopyBegun));
     }
     // Slots that migrate already have keys on both servers. A refusal would not protect them.
-    let method = match unmoved.is_empty() {
-        true => work.transfer().method().await,
-        false => check_batch(&work.transfer()).await,
+    let method = if unmoved.is_empty() {
+        work.transfer().method().await?
+    } else {
+        check_batch(&work.transfer()).await?
     };
-    let method = method.map_err(|error| error.to_string())?;
     let is_wanted = |form: &SlotForm| work.slot_of_batch(form).is_some();
     let before = proxies
         .iter()
@@ -131,11 +133,7 @@ async fn begin(work: &Work) -> Result<Option<MoveEvent>, String> {
         .map(|((name, _), table)| (name.clone(), table.into_iter().filter(is_wanted).collect()));
     let before: BTreeMap<_, Vec<SlotForm>> = before.collect();
     let keeps_target = target_counts(work, &before).await? && method == Method::Migrate;
-    work.transfer()
-        .with_new_target(is_new)
-        .copy_functions(method)
-        .await
-        .map_err(|error| error.to_string())?;
+    work.transfer().with_new_target(is_new).copy_functions(method).await?;
     with_batch(work, |batch| {
         batch.before = before;
         batch.forward_method = method.forward_method();
@@ -154,7 +152,11 @@ fn end_changed_slots(
     let all = work.slots.len();
     if !elsewhere.is_empty() {
         let slots = SlotSet::of(elsewhere);
-        warn!(work.log, "slots are not moved, because a newer move has migrated them"; "slots" => %slots);
+        warn!(
+            work.log,
+            "slots are not moved, because a newer move has migrated them";
+            "slots" => %slots
+        );
         if slots.len() == all {
             return Some(Some(MoveEvent::FoundElsewhere));
         }
@@ -176,12 +178,9 @@ fn end_changed_slots(
 async fn target_counts(
     work: &Work,
     before: &BTreeMap<String, Vec<SlotForm>>,
-) -> Result<bool, String> {
+) -> Result<bool, StepError> {
     let unmoved = unmoved(&work.slots, &work.target, before.values().flatten());
-    let has_no_keys = unmoved.is_empty() || {
-        let found = is_clean(&work.transfer(), &unmoved).await;
-        found.map_err(|error| error.to_string())?
-    };
+    let has_no_keys = unmoved.is_empty() || is_clean(&work.transfer(), &unmoved).await?;
     let mut migrating = before.values().flatten().filter(|form| !form.migrate_from.is_empty());
     Ok(has_no_keys && migrating.all(|form| form.migrate_keeps_target))
 }
@@ -202,30 +201,30 @@ pub(crate) fn with_batch<T>(work: &Work, change: impl FnOnce(&mut Batch) -> T) -
 }
 
 /// The slot tables of all proxies.
-pub(crate) async fn ask_tables(proxies: &[Named]) -> Result<Vec<Vec<SlotForm>>, String> {
+pub(crate) async fn ask_tables(proxies: &[Named]) -> Result<Vec<Vec<SlotForm>>, AskError> {
     let asked: Vec<_> = proxies
         .iter()
         .map(|(_, proxy)| {
             let proxy = Rc::clone(proxy);
             net::spawn(async move {
                 let slots = proxy.slots().await;
-                slots.map_err(|error| format!("{}: {error}", proxy.name()))
+                slots.map_err(|error| AskError::of(&*proxy, error))
             })
         })
         .collect();
     let mut tables = Vec::with_capacity(proxies.len());
     for answer in asked {
-        tables.push(answer.await.map_err(|error| error.to_string())??);
+        tables.push(answer.await??);
     }
     Ok(tables)
 }
 
 /// Checks that the proxies still have the slots of this move. False if the target was replaced; the
 /// move then uses the new one.
-async fn agree(work: &Work) -> Result<bool, String> {
+async fn agree(work: &Work) -> Result<bool, StepError> {
     let (others, group, is_rolling_back) = {
         let record = work.run.record.borrow();
-        let batch = record.batches.get(work.index).ok_or("no such batch")?;
+        let batch = record.batches.get(work.index).ok_or(StepError::NoBatch)?;
         let group = if batch.is_rolling_back { batch.source_group } else { record.target_group };
         (record.request.proxies.clone(), group, batch.is_rolling_back)
     };
@@ -256,10 +255,10 @@ async fn agree(work: &Work) -> Result<bool, String> {
 ///
 /// # Errors
 /// A proxy does not answer, or slots are locked.
-pub(crate) async fn drop_changed_slots(work: &Work) -> Result<Option<MoveEvent>, String> {
+pub(crate) async fn drop_changed_slots(work: &Work) -> Result<Option<MoveEvent>, StepError> {
     let (others, source, target) = {
         let record = work.run.record.borrow();
-        let batch = record.batches.get(work.index).ok_or("no such batch")?;
+        let batch = record.batches.get(work.index).ok_or(StepError::NoBatch)?;
         let (source, target) = record.servers(batch);
         // The direction changes when the slots are locked.
         let is_before_turn = batch.phase == MovePhase::Pending && batch.has_turned();
@@ -267,11 +266,12 @@ pub(crate) async fn drop_changed_slots(work: &Work) -> Result<Option<MoveEvent>,
         (record.request.proxies.clone(), source, target)
     };
     let tables = ask_tables(&proxies(&work.moves, &others)).await?;
-    let (mut migrating, mut is_on_target) = (Vec::new(), true);
+    let mut migrating = Vec::new();
+    let mut is_on_target = true;
     for form in tables.iter().flatten() {
         let Some(slot) = work.slot_of_batch(form) else { continue };
         if form.locked {
-            return Err(format!("slot {slot} is locked"));
+            return Err(StepError::Locked(slot));
         }
         // Sentinels may have replaced one of the servers.
         let has_server =
@@ -297,21 +297,22 @@ pub(crate) fn seen<'t>(
     proxies: &'t [Named],
     tables: &'t [Vec<SlotForm>],
     slot: SlotId,
-) -> Result<Vec<(&'t str, &'t SlotForm)>, String> {
+) -> Result<Vec<(&'t str, &'t SlotForm)>, SlotError> {
     let mut seen = Vec::with_capacity(proxies.len());
     for ((_, proxy), table) in proxies.iter().zip(tables) {
         let form = table.iter().find(|form| form.id == slot.number());
-        let form = form.ok_or_else(|| format!("{} does not report slot {slot}", proxy.name()))?;
+        let form =
+            form.ok_or_else(|| SlotError::NotReported { slot, proxy: proxy.name().to_owned() })?;
         seen.push((proxy.name(), form));
     }
     Ok(seen)
 }
 
 /// Removes the source from the slots on all proxies.
-async fn finish(work: &Work) -> Result<MoveEvent, String> {
+async fn finish(work: &Work) -> Result<MoveEvent, StepError> {
     let (proxies, orders) = {
         let record = work.run.record.borrow();
-        let batch = record.batches.get(work.index).ok_or("no such batch")?;
+        let batch = record.batches.get(work.index).ok_or(StepError::NoBatch)?;
         let proxies = proxies(&work.moves, &record.request.proxies);
         let orders: Vec<_> =
             proxies.iter().map(|(name, _)| final_forms(&record, batch, name)).collect();

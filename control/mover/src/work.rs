@@ -13,7 +13,7 @@ use crate::moves::{Moves, Run};
 use crate::record::{Batch, BigKey, BigKeyState, DIFFERENCES_MAX, Difference};
 use crate::steps::has_turned;
 
-/// See the module.
+/// One batch of a running move, with its source and its target.
 pub(crate) struct Work {
     pub(crate) moves: Rc<Moves>,
     pub(crate) run: Rc<Run>,
@@ -74,8 +74,10 @@ impl Work {
         };
         let id = self.run.record.borrow().id;
         let context = context(&self.moves, &format!("{id}-{}", self.index));
-        let (moves, run) = (Rc::clone(&self.moves), Rc::clone(&self.run));
-        let (index, source) = (self.index, self.source.clone());
+        let moves = Rc::clone(&self.moves);
+        let run = Rc::clone(&self.run);
+        let index = self.index;
+        let source = self.source.clone();
         let observer = BatchObserver { moves, run, index, source };
         let transfer = KeyTransfer::new(request, context, Rc::new(observer))
             .with_limits(Rc::clone(&self.run.limits))
@@ -141,10 +143,12 @@ impl TransferObserver for BatchObserver {
         let slot = slot.number();
         let mut record = self.run.record.borrow_mut();
         let max = record.request.options.max_key_bytes;
-        let state = match was_moved {
-            true => BigKeyState::Moved,
-            false if max > 0 && bytes > max => BigKeyState::Skipped,
-            false => BigKeyState::Found,
+        let state = if was_moved {
+            BigKeyState::Moved
+        } else if max > 0 && bytes > max {
+            BigKeyState::Skipped
+        } else {
+            BigKeyState::Found
         };
         if record.note_big_key(BigKey { slot, database, key: key.to_owned(), bytes, state }) {
             let totals = &self.moves.totals;
@@ -166,7 +170,8 @@ impl TransferObserver for BatchObserver {
             ComparedKey::Changed => record.counts.changed += 1,
         }
         if record.differences.len() < DIFFERENCES_MAX {
-            let (slot, key) = (slot.number(), key.to_owned());
+            let slot = slot.number();
+            let key = key.to_owned();
             let is_missing = result == ComparedKey::Missing;
             record.differences.push(Difference { slot, database, key, is_missing });
         }
