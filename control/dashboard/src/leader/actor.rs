@@ -128,7 +128,7 @@ struct State {
     log: Logger,
 }
 
-/// See the module.
+/// One dashboard process: it leads the product, or follows the dashboard that does.
 pub struct DashboardActor(Rc<State>);
 
 impl DashboardActor {
@@ -415,7 +415,8 @@ impl State {
         proxies: Rc<Proxies>,
         mut session: coordinator::SessionEvents,
     ) -> Result<(), CoordinatorError> {
-        let (settings, source) = (Rc::clone(&self.settings), self.lease_source(session.timeout()));
+        let settings = Rc::clone(&self.settings);
+        let source = self.lease_source(session.timeout());
         let leader =
             Leader::begin(settings, store, proxies, source, &self.standby, &self.log).await?;
         let control = Rc::clone(&leader.control);

@@ -30,7 +30,10 @@ const SLOW: Duration = Duration::from_secs(5);
 /// While so many run, none is missed: an upgrade may start an additional one for a while.
 const DASHBOARDS_WANTED: usize = 3;
 
-/// See the module. It lives as long as the process, so a new leader misses the old one.
+/// Watches what the next failover depends on: the other dashboards, the members of the
+/// coordinator, and space in the store.
+///
+/// It lives as long as the process, so a new leader misses the old one.
 pub(crate) struct Health {
     place: Place,
     running: RefCell<BTreeMap<String, Dashboard>>,
@@ -39,7 +42,7 @@ pub(crate) struct Health {
     /// For each member that was asked in this term: why it does not answer, or `None` if it does.
     members: RefCell<BTreeMap<String, Option<String>>>,
     store_fault: RefCell<Option<String>>,
-    /// Of the members of the coordinator.
+    /// The certificates of the members of the coordinator.
     certificates: RefCell<BTreeMap<BackendAddr, Presented>>,
     /// The beginning of the running check of the store.
     checking: Cell<Option<Instant>>,
@@ -119,7 +122,8 @@ impl Health {
         self.members.take();
         self.store_fault.take();
         for member in self.place.members() {
-            let (health, term) = (Rc::clone(&self), Rc::clone(&control));
+            let health = Rc::clone(&self);
+            let term = Rc::clone(&control);
             control.spawn(async move {
                 loop {
                     let Err(error) = health.watch_member(&term, &member).await;
@@ -187,10 +191,12 @@ impl Health {
         let own = host(&control.settings.model.admin_addr);
         let is_at_risk = control.settings.failover.mode == FailoverMode::On
             && !matches!(self.place, Place::Coordinator { .. })
-            && control
-                .read(|product| product.proxies().iter().any(|it| host(&it.admin_addr) != own));
-        let text = "no replica takes over if a primary is lost together with the dashboard or a proxy, as when their machine \
-                    fails: run three dashboards with etcd or ZooKeeper. In the Helm chart, set `highAvailability`";
+            && control.read(|product| {
+                product.proxies().iter().any(|proxy| host(&proxy.admin_addr) != own)
+            });
+        let text = "no replica takes over if a primary is lost together with the dashboard or a \
+             proxy, as when their machine fails: run three dashboards with etcd or ZooKeeper. In \
+             the Helm chart, set `highAvailability`";
         is_at_risk.then(|| Problem::new(ProblemKind::NoCoordinator, text).warning())
     }
 
@@ -202,13 +208,15 @@ impl Health {
         for (member, failure) in self.members.borrow().iter() {
             let Some(cause) = failure else { continue };
             let text = format!(
-                "{member} does not answer ({cause}): start it again. Failovers need a majority of the members"
+                "{member} does not answer ({cause}): start it again. Failovers need a majority \
+                 of the members"
             );
             all.push(Problem::new(ProblemKind::SilentMember, text).warning());
         }
         for addr in self.missing.borrow().iter() {
             let text = format!(
-                "the dashboard {addr} has stopped: start it or another one. If it is not needed any more, restart the others"
+                "the dashboard {addr} has stopped: start it or another one. If it is not needed \
+                 any more, restart the others"
             );
             all.push(Problem::new(ProblemKind::MissingDashboard, text).warning());
         }

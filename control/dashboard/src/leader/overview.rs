@@ -17,20 +17,20 @@ use crate::product::{Product, RestartLoss};
 /// The role of a dashboard.
 #[derive(Clone, Debug)]
 pub enum DashboardRole {
-    /// It looks for the leader, and the reason why it has not found one.
+    /// This dashboard looks for the leader. The text says why it has not found one.
     Searching(Option<String>, Option<LastTerm>),
     /// Another dashboard is the leader.
     Following(Box<Dashboard>),
-    /// It is the leader.
+    /// This dashboard is the leader.
     Leading(Box<ProductOverview>),
 }
 
 /// What a dashboard remembers of the last leader while it looks for a new one.
 #[derive(Clone, Debug)]
 pub enum LastTerm {
-    /// It was the leader itself until this time.
+    /// This dashboard was the leader itself until this time.
     Own(Box<ProductOverview>, Instant),
-    /// It has followed this one.
+    /// The leader that this dashboard has followed.
     Other(Box<Dashboard>),
 }
 

@@ -26,7 +26,8 @@ pub(super) struct Polling {
     registry: Rc<ProxyRegistry>,
     /// Questions without an answer yet.
     asked: RefCell<BTreeSet<String>>,
-    /// The same for the checks of writes and certificates, which must not delay the next INFO.
+    /// Checks of writes and certificates without an answer yet. They are kept apart, because they
+    /// must not delay the next INFO.
     checked: RefCell<BTreeSet<String>>,
 }
 
@@ -36,8 +37,7 @@ impl Polling {
         observer: Rc<Observer>,
         registry: Rc<ProxyRegistry>,
     ) -> Self {
-        let (asked, checked) = Default::default();
-        Self { control, observer, registry, asked, checked }
+        Self { control, observer, registry, asked: RefCell::default(), checked: RefCell::default() }
     }
 
     /// Asks until it is aborted.
@@ -47,7 +47,8 @@ impl Polling {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for round in 0.. {
             ticks.tick().await;
-            let (proxies, servers) = (control.all_proxies(), control.all_servers());
+            let proxies = control.all_proxies();
+            let servers = control.all_servers();
             let is_known = |token: &String| proxies.iter().any(|proxy| proxy.token == *token);
             self.observer.begin_round(is_known);
             self.registry.retain(is_known);

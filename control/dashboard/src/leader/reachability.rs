@@ -37,7 +37,8 @@ pub(crate) async fn run(control: Rc<Control>, failover: Rc<Failover>) {
             if since.elapsed() >= control.settings.failover.after {
                 warn!(
                     control.log,
-                    "this dashboard resigns as the leader: most dashboards and proxies cannot connect to it"
+                    "this dashboard resigns as the leader: most dashboards and proxies cannot \
+                     connect to it"
                 );
                 return control.resign();
             }
@@ -59,7 +60,8 @@ async fn is_silent_to_one(control: &Control, observers: &Observers, turn: usize)
             .is_some_and(|report| !report.silent.is_empty());
     }
     let Some(proxy) = proxies.get(place - dashboards.len()) else { return false };
-    matches!(control.proxies.silent_to_proxy(proxy, &query).await, Vote::Silent(report) if !report.silent.is_empty())
+    let vote = control.proxies.silent_to_proxy(proxy, &query).await;
+    matches!(vote, Vote::Silent(report) if !report.silent.is_empty())
 }
 
 /// INVARIANT I-6.

@@ -72,7 +72,8 @@ impl Leader {
             groups.values().map(|compared| PowerLoss::of(&self.control, compared)).collect();
         let examples: Vec<_> = losses.iter().filter_map(PowerLoss::example).collect();
         if let Some(example) = examples.first() {
-            let (count, total) = (examples.len(), losses.len());
+            let count = examples.len();
+            let total = losses.len();
             return Severity::Writes
                 .because(format!("{count} of {total} groups could lose writes: {example}"));
         }

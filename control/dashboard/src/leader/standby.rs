@@ -39,7 +39,7 @@ const MEMBERS_PERIOD: Duration = Duration::from_secs(3);
 /// How often a server is asked for its state.
 const STATE_PERIOD: Duration = Duration::from_secs(1);
 
-/// See the module. It lives as long as the process.
+/// Watches the servers while this dashboard does not lead. It lives as long as the process.
 pub(crate) struct Standby {
     watch: Rc<Watch>,
     tasks: RefCell<JoinSet<()>>,
@@ -105,7 +105,8 @@ impl Standby {
         self.tasks.take();
         control.servers.inherit(&self.watch.servers);
         self.watch.servers.retain(&[]);
-        let (servers, proxies) = (Rc::clone(&control.servers), Rc::clone(&control.proxies));
+        let servers = Rc::clone(&control.servers);
+        let proxies = Rc::clone(&control.proxies);
         let dashboards = self.watch.last_known.borrow().dashboards.clone();
         #[cfg(feature = "sim")]
         if crate::sim::has_defect(crate::sim::Defect::ForgottenSilence) {
@@ -127,7 +128,8 @@ impl Standby {
     }
 
     fn spawn_tasks(&self) {
-        let (mut tasks, mode) = (self.tasks.borrow_mut(), self.watch.settings.failover.mode);
+        let mut tasks = self.tasks.borrow_mut();
+        let mode = self.watch.settings.failover.mode;
         if mode == FailoverMode::Off || !tasks.is_empty() {
             return;
         }
@@ -152,7 +154,8 @@ impl Watch {
     }
 
     async fn follow_groups(self: Rc<Self>) {
-        let (mut requests, asked) = (JoinSet::new(), Rc::new(RefCell::new(BTreeSet::new())));
+        let mut requests = JoinSet::new();
+        let asked = Rc::new(RefCell::new(BTreeSet::new()));
         loop {
             let groups = self.last_known.borrow().groups.clone();
             let servers = groups.values().flat_map(|(group, _)| &group.servers);
@@ -167,7 +170,8 @@ impl Watch {
                     if !asked.borrow_mut().insert(server.addr.clone()) {
                         continue;
                     }
-                    let (watch, asked) = (Rc::clone(&self), Rc::clone(&asked));
+                    let watch = Rc::clone(&self);
+                    let asked = Rc::clone(&asked);
                     let of_primary = (place == 0).then(|| (group.clone(), lineage.clone()));
                     let addr = server.addr.clone();
                     requests.spawn_local(async move {
@@ -193,7 +197,8 @@ impl Watch {
     }
 
     async fn read_product(&self) -> Result<KnownProduct, CoordinatorError> {
-        let (session, mut groups) = (self.session()?, BTreeMap::new());
+        let session = self.session()?;
+        let mut groups = BTreeMap::new();
         for group in read_all::<Group>(&*session, &self.paths.groups()).await? {
             let lineage = self.read_lineage(group.id).await?;
             groups.insert(group.id, (group, lineage));

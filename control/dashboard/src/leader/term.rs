@@ -62,8 +62,8 @@ impl Leader {
             Found::Outdated => {
                 warn!(
                     log,
-                    "a change of a previous leader stays incomplete, because another program has changed \
-                    the product since"
+                    "a change of a previous leader stays incomplete, because another program has \
+                     changed the product since"
                 );
             }
         }
@@ -122,10 +122,16 @@ impl Leader {
 
     /// Starts the tasks that change servers and proxies.
     fn start_acting(&self) {
-        let (control, shared, observer) =
-            (&self.control, || Rc::clone(&self.control), || Rc::clone(&self.observer));
+        let control = &self.control;
+        let shared = || Rc::clone(&self.control);
+        let observer = || Rc::clone(&self.observer);
         for activity in control.read(Product::activities) {
-            info!(control.log, "an operation of an earlier leader is open"; "operation" => %activity, "next" => activity.succession());
+            info!(
+                control.log,
+                "an operation of an earlier leader is open";
+                "operation" => %activity,
+                "next" => activity.succession()
+            );
         }
         control.spawn(Rc::clone(&self.operations.migrations).run());
         control.spawn(Rc::clone(&self.operations.imports).run());

@@ -23,11 +23,14 @@ pub(crate) fn check_proxy(
     stats: &Stats,
     mode: DurabilityMode,
 ) -> Result<(), Refusal> {
-    if mode.is_off() || stats.registration.as_ref().is_some_and(|it| it.durability.is_some()) {
+    if mode.is_off()
+        || stats.registration.as_ref().is_some_and(|registration| registration.durability.is_some())
+    {
         return Ok(());
     }
     Err(Refusal::new(format!(
-        "the proxy {} is a codis-proxy or an earlier version of Keyway, which cannot wait for replicas: durable writes need its upgrade",
+        "the proxy {} is a codis-proxy or an earlier version of Keyway, which cannot wait for \
+         replicas: durable writes need its upgrade",
         proxy.admin_addr
     )))
 }
@@ -58,7 +61,8 @@ pub(crate) async fn set(control: &Control, mode: DurabilityMode) -> Result<Order
     let missing = unprotected(control);
     if mode == DurabilityMode::Strict && before != mode && !missing.is_empty() {
         return Err(DashboardError::Unfinished(format!(
-            "durability is on, but not strict: that would refuse all writes of the groups without an in-sync replica ({missing})"
+            "durability is on, but not strict: that would refuse all writes of the groups \
+             without an in-sync replica ({missing})"
         )));
     }
     store(mode).await?;
@@ -109,7 +113,7 @@ fn unprotected(control: &Control) -> String {
         let groups = product
             .used_groups()
             .into_iter()
-            .filter(|id| product.awaited(*id).is_some_and(|it| !it.is_protected));
+            .filter(|id| product.awaited(*id).is_some_and(|replicas| !replicas.is_protected));
         Vec::from_iter(groups.map(|id| id.to_string())).join(", ")
     })
 }

@@ -64,7 +64,7 @@ pub(crate) struct Failover {
     dashboards: RefCell<Vec<Dashboard>>,
     /// Dead primaries that are in the event log, by group.
     advised: RefCell<BTreeMap<u16, String>>,
-    /// By group.
+    /// The last takeover of each group.
     attempts: RefCell<BTreeMap<u16, Takeover>>,
 }
 
@@ -75,8 +75,15 @@ impl Failover {
         (detector, dashboards): (Detector, Vec<Dashboard>),
         observer: Rc<Observer>,
     ) -> Self {
-        let (ends, advised, attempts) = Default::default();
-        Self { control, detector, ends, observer, dashboards: dashboards.into(), advised, attempts }
+        Self {
+            control,
+            detector,
+            ends: Ends::default(),
+            observer,
+            dashboards: dashboards.into(),
+            advised: Default::default(),
+            attempts: Default::default(),
+        }
     }
 
     /// Watches until it is aborted.
@@ -149,14 +156,17 @@ impl Failover {
             let addr = self.control.primary(*group)?;
             let silence = self.detector.silence(&addr)?;
             let is_dead = self.dead_for(&addr).is_some();
+            let candidate = compared.candidate.as_ref().ok();
+            let replica = candidate.map(|candidate| candidate.addr.clone());
+            let obstacle = self.hindrance(*group, compared);
             Some(SilentPrimaryReport {
                 group: *group,
                 seconds: silence.time().as_secs(),
                 silent: silence.silent_for(Duration::ZERO),
                 observers: silence.observers(),
                 is_dead,
-                replica: compared.candidate.clone().ok().filter(|_| is_dead).map(|one| one.addr),
-                obstacle: self.hindrance(*group, compared).filter(|_| is_dead),
+                replica: if is_dead { replica } else { None },
+                obstacle: if is_dead { obstacle } else { None },
                 addr,
             })
         };
@@ -179,12 +189,20 @@ impl Failover {
     pub(crate) fn advise(&self, group: u16, compared: &Comparison) {
         let control = &self.control;
         let addr = &compared.lineage.primary;
-        let silence = self.detector.silence(addr).filter(|_| self.dead_for(addr).is_some());
+        let silence = match self.detector.silence(addr) {
+            Some(silence) if self.dead_for(addr).is_some() => Some(silence),
+            _ => None,
+        };
         if silence.is_none() && !compared.has_ended {
             if compared.primary == PrimaryState::Serving && self.detector.silence(addr).is_none() {
                 self.attempts.borrow_mut().retain(|id, last| *id != group || last.ended.is_none());
                 if self.advised.borrow_mut().remove(&group).as_ref() == Some(addr) {
-                    info!(control.log, "a primary answers again"; "group" => group, "primary" => addr);
+                    info!(
+                        control.log,
+                        "a primary answers again";
+                        "group" => group,
+                        "primary" => addr
+                    );
                 }
             }
             return;
@@ -194,18 +212,26 @@ impl Failover {
         {
             return;
         }
-        let (candidate, obstacle) =
-            (compared.candidate.as_ref().ok(), self.hindrance(group, compared));
+        let candidate = compared.candidate.as_ref().ok();
+        let obstacle = self.hindrance(group, compared);
         let observers = silence.map_or_else(
             || "most are refused".to_owned(),
             |silence| format!("{} of {}", silence.silent_for(Duration::ZERO), silence.observers()),
         );
-        warn!(control.log, "a primary is dead"; "group" => group, "primary" => addr, "observers" => observers,
-            "replica" => candidate.map(|one| &one.addr), "obstacle" => &obstacle);
-        let advice =
-            candidate.filter(|_| obstacle.is_some()).map(|one| format!(": promote {}", one.addr));
-        let event =
-            format!("group {group}: the primary {addr} is dead{}", advice.unwrap_or_default());
+        warn!(
+            control.log,
+            "a primary is dead";
+            "group" => group,
+            "primary" => addr,
+            "observers" => observers,
+            "replica" => candidate.map(|one| &one.addr),
+            "obstacle" => &obstacle
+        );
+        let advice = match candidate {
+            Some(candidate) if obstacle.is_some() => format!(": promote {}", candidate.addr),
+            _ => String::new(),
+        };
+        let event = format!("group {group}: the primary {addr} is dead{advice}");
         // The next round must not wait for the coordinator.
         let term = Rc::clone(control);
         control.spawn(async move { term.report_result(event, obstacle).await });
@@ -223,13 +249,18 @@ impl Failover {
     pub(crate) fn replace(self: &Rc<Self>, group: u16, new: &str, cause: Cause) {
         let last = self.attempts.borrow_mut().remove(&group).and_then(|last| last.error);
         self.attempts.borrow_mut().insert(group, Takeover { ended: None, error: last.clone() });
-        let (failover, term, new) = (Rc::clone(self), Rc::clone(&self.control), new.to_owned());
+        let failover = Rc::clone(self);
+        let term = Rc::clone(&self.control);
+        let new = new.to_owned();
         self.control.spawn(async move {
             let primary = || term.primary(group).unwrap_or_default();
             let old = primary();
             let done = promotions::promote(&term, group, &new, cause).await;
             // The last step is repeated until all proxies have the new slots.
-            let error = done.as_ref().err().filter(|_| primary() != new).map(ToString::to_string);
+            let error = match &done {
+                Err(error) if primary() != new => Some(error.to_string()),
+                _ => None,
+            };
             match &error {
                 Some(_) => failover
                     .attempts

@@ -72,7 +72,8 @@ pub(crate) async fn watch(control: Rc<Control>, observer: Rc<Observer>, failover
             groups.clear();
             control.changed.notified().await;
         }
-        let (changed, begun) = (control.changed.notified(), Instant::now());
+        let changed = control.changed.notified();
+        let begun = Instant::now();
         let changes = observer
             .read(|last| due_changes(&control, &Witnesses::of(last), &failover.ends, &mut groups));
         // With hundreds of groups, the other tasks still get most of the time.
@@ -113,8 +114,9 @@ fn due_changes(
     let mut earlier = std::mem::take(groups);
     let sources = Sources { control, witnesses, ends };
     let change = |(id, compared): (u16, Comparison)| {
-        let group = control
-            .read(|product| product.group(id).filter(|_| !is_promoting(product, id)).cloned())?;
+        let group = control.read(|product| {
+            if is_promoting(product, id) { None } else { product.group(id).cloned() }
+        })?;
         let primary = sources.primary(&compared)?;
         let watch = groups.entry(id).or_insert(earlier.remove(&id).unwrap_or_default());
         let old = control.read(|product| product.durability().set_of(id));
@@ -145,7 +147,7 @@ async fn store(control: &Control, group: u16, primary: &str, old: &InSyncSet, ne
             .borrow_mut()
             .groups
             .iter_mut()
-            .filter(|it| it.primary == primary)
+            .filter(|set| set.primary == primary)
         {
             it.awaited.clone_from(&new.members);
         }
@@ -209,14 +211,16 @@ pub(crate) async fn deliver(control: Rc<Control>) {
 /// The groups with slots whose writes are not protected, or that wait for a member.
 pub(crate) fn problems(control: &Control, all: &BTreeMap<u16, Comparison>) -> Vec<Problem> {
     control.read(|product| {
-        let (durability, used) = (product.durability(), product.used_groups());
+        let durability = product.durability();
+        let used = product.used_groups();
         let effect = match durability.mode {
             DurabilityMode::Off => return Vec::new(),
             DurabilityMode::On => "only its primary has new writes",
             DurabilityMode::Strict => "its writes are refused",
         };
         let problem = |group: &Group| {
-            let (id, mut replicas) = (group.id, durability.replicas(group).peekable());
+            let id = group.id;
+            let mut replicas = durability.replicas(group).peekable();
             if replicas.peek().is_none() {
                 let maintained = control.maintained.borrow();
                 let remedy = if !durability.set_of(id).joining.is_empty() {
@@ -232,9 +236,9 @@ pub(crate) fn problems(control: &Control, all: &BTreeMap<u16, Comparison>) -> Ve
                 );
                 return Some(Problem::new(ProblemKind::NotInSync, text).of_group(id));
             }
-            all.get(&id).filter(|it| it.primary == PrimaryState::Undecided)?;
+            all.get(&id).filter(|compared| compared.primary == PrimaryState::Undecided)?;
             let addr = replicas.find(|addr| {
-                control.servers.last().get(*addr).is_some_and(|it| it.state.is_none())
+                control.servers.last().get(*addr).is_some_and(|server| server.state.is_none())
             })?;
             let text = format!(
                 "group {id} is not served until its in-sync replica {addr} answers, because only \
@@ -262,8 +266,8 @@ pub(crate) fn problems(control: &Control, all: &BTreeMap<u16, Comparison>) -> Ve
                 control
                     .servers
                     .last_state(addr)
-                    .filter(|it| !it.is_loading && !it.is_rewriting)
-                    .map(|it| it.aof_bytes.is_some())
+                    .filter(|state| !state.is_loading && !state.is_rewriting)
+                    .map(|state| state.aof_bytes.is_some())
             };
             let members = durability.set_of(group.id).members;
             let [with, without] = [true, false]

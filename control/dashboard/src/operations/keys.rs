@@ -60,7 +60,9 @@ pub(crate) async fn execute(
         Order::CancelImport => imports.cancel(consent).await,
         Order::MeasureKeys { keys_per_second } => {
             let started_ms = usage.start(keys_per_second.unwrap_or(KEYS_PER_SECOND));
-            started_ms.map(|it| OrderResult::Text(it.to_string())).map_err(Into::into)
+            started_ms
+                .map(|started_ms| OrderResult::Text(started_ms.to_string()))
+                .map_err(Into::into)
         }
         Order::StopMeasuring => {
             usage.stop();
@@ -148,8 +150,9 @@ impl<'c> CheckedLayout<'c> {
 }
 
 fn check_layout(control: &Control, layout: &KeyLayout) -> Result<(), Refusal> {
-    match control.read(|product| layout_of(control, product))? == *layout {
-        true => Ok(()),
-        false => Err(Refusal::new("a group has got another primary, or other slots")),
+    if control.read(|product| layout_of(control, product))? == *layout {
+        Ok(())
+    } else {
+        Err(Refusal::new("a group has got another primary, or other slots"))
     }
 }

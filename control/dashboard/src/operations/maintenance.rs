@@ -40,12 +40,14 @@ impl<'c> Leaving<'c> {
         let id = group.id;
         if let Some(other) = other_in_maintenance(control, group, addr) {
             return Err(Refusal::new(format!(
-                "{addr} cannot be stopped now: {other} of group {id} is in maintenance; restart it first, or remove it from the group"
+                "{addr} cannot be stopped now: {other} of group {id} is in maintenance; restart \
+                 it first, or remove it from the group"
             )));
         }
         if let Some(other) = control.leaving.borrow().get(&id) {
             return Err(Refusal::new(format!(
-                "{addr} cannot be stopped now: another request begins the maintenance of {other} in group {id}"
+                "{addr} cannot be stopped now: another request begins the maintenance of {other} \
+                 in group {id}"
             )));
         }
         control.leaving.borrow_mut().insert(id, addr.to_owned());
@@ -108,14 +110,14 @@ pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String> {
     let serves_reads = serves_reads || known.unwrap_or_default();
     control.maintained.borrow_mut().insert(addr.to_owned(), Maintained { run_id, serves_reads });
     control.store_document(Document::Maintenance, &control.maintained).await?;
-    let warning = match has_other_replica(control, group.id, addr).await {
-        true => String::new(),
-        false => {
-            format!(". Warning: until then, group {} has no replica that can take over", group.id)
-        }
+    let warning = if has_other_replica(control, group.id, addr).await {
+        String::new()
+    } else {
+        format!(". Warning: until then, group {} has no replica that can take over", group.id)
     };
     Ok(format!(
-        "{addr} can be stopped now: no proxy uses it. When it has restarted, it follows its primary again{warning}"
+        "{addr} can be stopped now: no proxy uses it. When it has restarted, it follows its \
+         primary again{warning}"
     ))
 }
 
@@ -128,11 +130,12 @@ fn check_other_copy(control: &Control, group: u16, addr: &str) -> Result<(), Ref
             || (one.primary != PrimaryState::Serving && is_replica && has_keys)
             || one.replicas.contains(&(addr.to_owned(), ReplicaState::OnlyCopy))
     };
-    match control.comparison(group).is_some_and(is_only_copy) {
-        true => Err(Refusal::new(format!(
+    if control.comparison(group).is_some_and(is_only_copy) {
+        Err(Refusal::new(format!(
             "{addr} may have the only copy of some keys: solve the problem of group {group} first"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 
@@ -145,7 +148,7 @@ pub(crate) async fn expect_restore(
     let addr = control.primary(group);
     let addr = addr.ok_or_else(|| Refusal::new(format!("group {group} has no server")))?;
     if !is_expected {
-        return histories::update(control, group, |it| it.restores_until = None)
+        return histories::update(control, group, |history| history.restores_until = None)
             .await
             .map(|()| OrderResult::Done);
     }
@@ -155,10 +158,13 @@ pub(crate) async fn expect_restore(
     control.read(|product| {
         product.idle_group(group).and_then(|_| check_migrations(product, group, Cause::Planned))
     })?;
-    histories::update(control, group, |it| it.restores_until = Some(now() + RESTORE_SECONDS))
-        .await?;
+    histories::update(control, group, |history| {
+        history.restores_until = Some(now() + RESTORE_SECONDS);
+    })
+    .await?;
     Ok(OrderResult::Text(format!(
-        "restart {addr} from its file within an hour. Its replicas keep their keys until you synchronize them"
+        "restart {addr} from its file within an hour. Its replicas keep their keys until you \
+         synchronize them"
     )))
 }
 

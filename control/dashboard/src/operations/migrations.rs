@@ -64,7 +64,7 @@ const SEARCH_PERIOD: Duration = Duration::from_secs(1);
 pub(crate) struct Migrations {
     pub(crate) control: Rc<Control>,
     is_paused: Cell<bool>,
-    /// By the target group at the start.
+    /// The running batches, by the group that was their target at the start.
     running: RefCell<BTreeMap<u16, Rc<Running>>>,
     /// The limits for keys and bytes per second.
     rates: Cell<(u64, u64)>,
@@ -81,7 +81,7 @@ pub(crate) struct Migrations {
     cleaned_group: Cell<Option<u16>>,
     /// Why the leftovers of a group cannot be deleted.
     leftover_errors: RefCell<BTreeMap<u16, String>>,
-    /// Of the servers that have taken part in copies.
+    /// The run ids of the servers that have taken part in copies.
     run_ids: RefCell<RunIds>,
     /// Of the copies whose source is not cleaned yet, by source and target.
     switches: RefCell<BTreeMap<(u16, u16), SwitchMark>>,
@@ -143,7 +143,7 @@ impl Migrations {
         self.control.store_document(Document::Migrations, &self.stored()).await
     }
 
-    /// The same for a change whose loss is harmless.
+    /// Like [`Self::store`], but returns no error: for a change whose loss is harmless.
     async fn save(&self) {
         self.control.save_document(Document::Migrations, &self.stored()).await;
     }
@@ -208,7 +208,8 @@ impl Migrations {
         loop {
             let changed = self.control.changed.notified();
             while let Some(batch) = self.next() {
-                let (migrations, running) = (Rc::clone(&self), self.begin(&batch));
+                let migrations = Rc::clone(&self);
+                let running = self.begin(&batch);
                 self.control.spawn(async move {
                     tokio::select! {
                         biased;
@@ -262,7 +263,8 @@ impl Migrations {
 
     async fn migrate(&self, mut batch: Batch, running: &Rc<Running>) {
         let control = &self.control;
-        let (slots, key) = (slot_set(&batch.slots), batch.target);
+        let slots = slot_set(&batch.slots);
+        let key = batch.target;
         info!(control.log, "slots migrate"; "slots" => %slots, "source" => batch.source,
             "target" => batch.target, "state" => ?batch.state);
         let verifies =
@@ -279,8 +281,14 @@ impl Migrations {
                 Err(error) => {
                     running.report_evictions().await;
                     let error = error.to_string();
-                    warn!(control.log, "a migration makes no progress, trying again"; "slots" => %slots,
-                        "source" => batch.source, "target" => batch.target, "error" => &error);
+                    warn!(
+                        control.log,
+                        "a migration makes no progress, trying again";
+                        "slots" => %slots,
+                        "source" => batch.source,
+                        "target" => batch.target,
+                        "error" => &error
+                    );
                     running.set_error(Some(error));
                     let checked = async {
                         let checked = self.check_servers(&[batch.source, batch.target]).await;
@@ -301,7 +309,8 @@ impl Migrations {
             && verifies
         {
             let text = format!(
-                "compare {all} keys of slots {slots} after their move: {different} differ, which clients may have changed meanwhile"
+                "compare {all} keys of slots {slots} after their move: {different} differ, which \
+                 clients may have changed meanwhile"
             );
             control.report(text).await;
         }

@@ -81,7 +81,8 @@ async fn run_id(control: &Control, addr: &str) -> Option<String> {
 
 /// The primary of a server, with the replicas that belong to the group: those of a primary, or the chain up from a replica.
 async fn find_group(control: &Control, addr: &str) -> Result<(String, Vec<String>)> {
-    let (mut current, mut chain) = (addr.to_owned(), Vec::new());
+    let mut current = addr.to_owned();
+    let mut chain = Vec::new();
     while chain.len() < CHAIN_MAX && !chain.contains(&current) {
         check(control, &current).await.map_err(|error| match chain.last() {
             Some(replica) => {
@@ -125,7 +126,9 @@ pub(crate) async fn add(control: &Control, addrs: &[String], consent: Consent) -
     if let Some(addr) = has_known {
         return Err(Refusal::new(format!("{addr} already belongs to a group")).into());
     }
-    let (mut with_keys, mut ids, mut counts) = (Vec::new(), BTreeSet::new(), Vec::new());
+    let mut with_keys = Vec::new();
+    let mut ids = BTreeSet::new();
+    let mut counts = Vec::new();
     for (addr, _) in &primaries {
         let info = control.servers.info(addr).await;
         let info = info.map_err(|_| DashboardError::Server(format!("{addr} does not answer")))?;
@@ -142,14 +145,17 @@ pub(crate) async fn add(control: &Control, addrs: &[String], consent: Consent) -
     let changes = plan(&before, &primaries, &with_keys)?;
     guard::check(consent, risk(control, &before, &changes, &counts).await?)?;
     // In one change: after an error, the product has all servers with their slots, or none.
-    let added = |product: &Product| match has_slots(product) == has_slots(&before) {
-        true => plan(product, &primaries, &with_keys),
-        false => Err(Refusal::new("the slots have just changed: try again")),
+    let added = |product: &Product| {
+        if has_slots(product) == has_slots(&before) {
+            plan(product, &primaries, &with_keys)
+        } else {
+            Err(Refusal::new("the slots have just changed: try again"))
+        }
     };
     let changes = control.change(added).await?;
     let filled = control.fill(&slots_of(&changes)).await;
-    let members = primaries.iter().flat_map(|(primary, replicas)| replicas.iter().chain([primary]));
-    control.warn_of_members(&Vec::from_iter(members.cloned())).await;
+    let servers = primaries.iter().flat_map(|(primary, replicas)| replicas.iter().chain([primary]));
+    control.warn_of_members(&Vec::from_iter(servers.cloned())).await;
     filled
         .map_err(|error| DashboardError::Unfinished(format!("the servers were added, but {error}")))
 }
@@ -164,18 +170,21 @@ async fn risk(
     let keys = counts.join(" and ");
     if has_slots(before) {
         let text = format!(
-            "{keys}, which clients would not find, because a new group gets no slots. If these are the keys of some \
-             slots, create a group for the server and assign these slots to it"
+            "{keys}, which clients would not find, because a new group gets no slots. If these \
+             are the keys of some slots, create a group for the server and assign these slots to \
+             it"
         );
         return Ok((!counts.is_empty()).then_some(text));
     }
     if counts.len() > 1 {
         return Err(Refusal::new(format!(
-            "{keys}, and their slots are not known. If a proxy serves them, add this proxy: it brings its slots. \
-             Otherwise create a group for each server, and assign its slots to it"
+            "{keys}, and their slots are not known. If a proxy serves them, add this proxy: it \
+             brings its slots. Otherwise create a group for each server, and assign its slots to \
+             it"
         )));
     }
-    let (mut with_groups, mut slots) = (before.clone(), Vec::new());
+    let mut with_groups = before.clone();
+    let mut slots = Vec::new();
     for change in changes {
         match change {
             ProductChange::Slot(slot) => slots.push((slot.id, slot.group_id)),
@@ -196,7 +205,8 @@ fn plan(
     with_keys: &[String],
 ) -> Result<Vec<ProductChange>, Refusal> {
     let mut copy = product.clone();
-    let (mut groups, mut owner) = (Vec::new(), None);
+    let mut groups = Vec::new();
+    let mut owner = None;
     for (primary, replicas) in primaries {
         let id = copy.free_group().ok_or_else(|| Refusal::new("there are too many groups"))?;
         let id = id.number();

@@ -35,7 +35,7 @@ pub(crate) type RuleTurn = tokio::sync::Mutex<()>;
 /// Gives a new product the rules of the settings.
 pub(crate) async fn begin(control: &Control) {
     let is_new = control.store.generations().current().number == 0
-        && control.read(|it| it.groups().next().is_none());
+        && control.read(|product| product.groups().next().is_none());
     let set = control.settings.placement.clone();
     if is_new && control.read(|product| *product.placement() != set) {
         // After an error the leader has resigned. The proxies are updated when they are queried.
@@ -112,9 +112,8 @@ pub(crate) async fn change(
         check_dashboards(control).await?;
     }
     let moves_keys = consent.is_some() && new != *old;
-    let checked = control
-        .check_primaries(searched_groups(&before).into_iter().filter(|_| moves_keys))
-        .await?;
+    let groups = if moves_keys { searched_groups(&before) } else { Default::default() };
+    let checked = control.check_primaries(groups).await?;
     let check_driver = &|| checked.check_settled().map_err(String::from);
     let change = RuleChange {
         old,
@@ -146,7 +145,8 @@ async fn check_dashboards(control: &Control) -> Result<(), Refusal> {
     let running =
         control.store.dashboards().await.map_err(|error| Refusal::new(error.to_string()))?;
     let is_old = |version: &str| {
-        version.is_empty() || ["0.1.", "0.2.", "0.3."].iter().any(|it| version.starts_with(it))
+        version.is_empty()
+            || ["0.1.", "0.2.", "0.3."].iter().any(|prefix| version.starts_with(prefix))
     };
     match running.iter().find(|one| is_old(&one.version)) {
         Some(old) => Err(Refusal::new(format!("the dashboard {} {NO_JOINS}", old.admin_addr))),
@@ -188,9 +188,10 @@ async fn set(control: &Control, before: &Product, set: RuleSet) -> Result<(), St
     }
     // One may have joined meanwhile, and those without a lease get no updates.
     let reports = reports(control).await?;
-    match reports.iter().all(|(report, _)| report.placement == set) {
-        true => Ok(control.store_document(Document::ConfirmedRules, &set).await?),
-        false => Err("a proxy has missed the change: try again".to_owned()),
+    if reports.iter().all(|(report, _)| report.placement == set) {
+        Ok(control.store_document(Document::ConfirmedRules, &set).await?)
+    } else {
+        Err("a proxy has missed the change: try again".to_owned())
     }
 }
 
@@ -202,7 +203,8 @@ fn primaries(product: &Product) -> SlotPrimaries {
 
 /// Suggests rules for the clients of all proxies.
 pub(crate) async fn advise(control: &Control, spread: &[String]) -> Result<OrderResult> {
-    let (reports, earlier) = (reports(control).await?, records::stored(control).await?);
+    let reports = reports(control).await?;
+    let earlier = records::stored(control).await?;
     let (rules, primaries) =
         control.read(|product| (product.placement().rules.clone(), primaries(product)));
     let advice =
@@ -219,7 +221,7 @@ pub(crate) async fn stored_readiness(
     let is_needed = usage.has_records() || others.iter().any(ReadinessReport::has_scripts);
     let all = if is_needed { reports(control).await.ok() } else { None };
     let mut report = ReadinessReport {
-        only_server: others.iter().find_map(|it| it.only_server.clone()),
+        only_server: others.iter().find_map(|other| other.only_server.clone()),
         placement: control.read(|product| product.placement().clone()),
         ..ReadinessReport::default()
     };
@@ -243,9 +245,10 @@ pub(crate) async fn check_proxy(control: &Control, proxy: &Proxy) -> Result<(), 
         return Ok(());
     }
     let report = control.proxies.placement(proxy).await.map_err(Refusal::new)?;
-    match report.knows_joins || !control.read(|product| product.placement().has_joins()) {
-        true => Ok(()),
-        false => Err(Refusal::new(format!("the proxy {} {NO_JOINS}", proxy.admin_addr))),
+    if report.knows_joins || !control.read(|product| product.placement().has_joins()) {
+        Ok(())
+    } else {
+        Err(Refusal::new(format!("the proxy {} {NO_JOINS}", proxy.admin_addr)))
     }
 }
 
@@ -255,7 +258,7 @@ pub(crate) async fn risk_of_growth(
     moved: usize,
     proxies: &[ReadinessReport],
 ) -> Option<String> {
-    let commands = proxies.iter().flat_map(|it| &it.commands).filter(|one| !one.is_script);
+    let commands = proxies.iter().flat_map(|proxy| &proxy.commands).filter(|one| !one.is_script);
     let mut names: Vec<String> = commands.map(|one| one.command.to_uppercase()).collect();
     names.sort_unstable();
     names.dedup();
@@ -266,8 +269,8 @@ pub(crate) async fn risk_of_growth(
     {
         return None;
     }
-    let (current, usage) =
-        (&product.placement().rules, usage_of(&reports(control).await.unwrap_or_default()));
+    let current = &product.placement().rules;
+    let usage = usage_of(&reports(control).await.unwrap_or_default());
     let rules = suggest(current, Evidence { usage: &usage, stored: &[], splits: false }, &[])
         .unwrap_or_default()
         .new

@@ -70,7 +70,7 @@ async fn ask(control: &Control, addrs: BTreeSet<&str>) -> States {
     join_all(addrs.into_iter().map(examine)).await.into_iter().collect()
 }
 
-/// Only a server that answers can be added.
+/// The flaw of a server that does not answer. Only a server that answers can be added.
 fn silent(product: &Product, addr: &str, error: &str) -> FlawReport {
     let severity = if product.group_of_server(addr).is_some() {
         Severity::Unknown

@@ -98,7 +98,7 @@ impl Drop for Promoting<'_> {
 pub(crate) enum Promoted {
     /// All writes of the old primary.
     Complete,
-    /// Those that it had received when the old primary died.
+    /// The writes that it had received when the old primary died.
     WithoutPrimary,
 }
 
@@ -121,11 +121,12 @@ pub(crate) async fn promote_planned(
 
 fn check_in_use(control: &Control, group: u16, replica: &str) -> Result<(), Refusal> {
     let is_leaving = control.leaving.borrow().get(&group).is_some_and(|addr| addr == replica);
-    match is_leaving || control.maintained.borrow().contains_key(replica) {
-        true => Err(Refusal::new(format!(
+    if is_leaving || control.maintained.borrow().contains_key(replica) {
+        Err(Refusal::new(format!(
             "{replica} is in maintenance and may be stopped: restart it first"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 
@@ -160,8 +161,12 @@ async fn update_proxies(control: &Control, group: u16) {
     if state_of(control, group) == PromotingState::Nothing
         && let Err(error) = control.fill_group(group).await
     {
-        warn!(control.log, "a promotion is over, but a proxy does not know it yet"; "group" => group,
-            "error" => %error);
+        warn!(
+            control.log,
+            "a promotion is over, but a proxy does not know it yet";
+            "group" => group,
+            "error" => %error
+        );
     }
 }
 
@@ -220,7 +225,8 @@ async fn finish_promotion(control: &Control, group: u16, promoting: Promoting<'_
         PromotingState::Preparing => {
             let replica = promoted_replica(control, group);
             let text = format!(
-                "group {group} keeps its primary: the previous dashboard had only begun to promote {replica}"
+                "group {group} keeps its primary: the previous dashboard had only begun to \
+                 promote {replica}"
             );
             control.report(text).await;
             abort(control, group).await
@@ -229,7 +235,12 @@ async fn finish_promotion(control: &Control, group: u16, promoting: Promoting<'_
         PromotingState::Finished => finish(control, group).await,
     };
     if let Err(error) = done {
-        warn!(control.log, "a promotion makes no progress, trying again"; "group" => group, "error" => %error);
+        warn!(
+            control.log,
+            "a promotion makes no progress, trying again";
+            "group" => group,
+            "error" => %error
+        );
     }
     if state_of(control, group) != PromotingState::Nothing {
         return sleep(RETRY_DELAY).await;
@@ -261,8 +272,8 @@ async fn begin(control: &Control, group: u16, replica: &str, cause: Cause) -> Re
             control.servers.offsets(&old, replica).await.map_err(DashboardError::Server)?;
         if offsets.is_none() {
             let text = format!(
-                "{replica} does not replicate {old}, or its first synchronization has not finished: look at \
-                 its state, and synchronize it if it has none"
+                "{replica} does not replicate {old}, or its first synchronization has not \
+                 finished: look at its state, and synchronize it if it has none"
             );
             return Err(Refusal::new(text).into());
         }
@@ -340,8 +351,13 @@ async fn catch_up(
     let old = control.primary(group).unwrap_or_default();
     end_arrivals(control, group).await?;
     if !is_alive && !has_returned(control, group, &old).await {
-        warn!(control.log, "promoting a replica without its primary: writes that it has not received are lost";
-            "group" => group, "primary" => &old, "replica" => replica);
+        warn!(
+            control.log,
+            "promoting a replica without its primary: writes that it has not received are lost";
+            "group" => group,
+            "primary" => &old,
+            "replica" => replica
+        );
         return Ok(Promoted::WithoutPrimary);
     }
     end_departures(control, group).await?;
@@ -370,8 +386,13 @@ async fn catch_up(
         // What the replica lacks after that time was not written by a client.
         let ended = timeout(LAST_BYTES_TIMEOUT, end_stream(control, group, &old, replica)).await;
         if let Err(error) = ended.unwrap_or_else(|_| Err("timed out".to_owned())) {
-            warn!(control.log, "the stream of the old primary has not ended, so the replicas may need a snapshot";
-                "group" => group, "primary" => &old, "error" => error);
+            warn!(
+                control.log,
+                "the stream of the old primary has not ended, so the replicas may need a snapshot";
+                "group" => group,
+                "primary" => &old,
+                "error" => error
+            );
         }
     }
     Ok(Promoted::Complete)
@@ -396,11 +417,13 @@ async fn end_stream(control: &Control, group: u16, old: &str, replica: &str) -> 
 fn check_keys(control: &Control, group: u16) -> Result<(), Refusal> {
     let addr = promoted_replica(control, group);
     let compared = control.comparison(group);
-    match compared.is_some_and(|one| one.lineage.is_incomplete(&addr)) {
-        true => Err(Refusal::new(format!(
-            "{addr} has the offset of its primary, but lacks keys or has refused commands: see `status`"
-        ))),
-        false => Ok(()),
+    if compared.is_some_and(|one| one.lineage.is_incomplete(&addr)) {
+        Err(Refusal::new(format!(
+            "{addr} has the offset of its primary, but lacks keys or has refused commands: see \
+             `status`"
+        )))
+    } else {
+        Ok(())
     }
 }
 

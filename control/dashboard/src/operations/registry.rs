@@ -62,8 +62,12 @@ impl ProxyRegistry {
         observer: &Observer,
     ) -> Result<Rc<Self>, CoordinatorError> {
         control.survey(observer).await?;
-        let (departed, refused, idle) = Default::default();
-        let registry = Rc::new(Self { control, departed, refused, idle });
+        let registry = Rc::new(Self {
+            control,
+            departed: Default::default(),
+            refused: Default::default(),
+            idle: Default::default(),
+        });
         departures::begin(Rc::clone(&registry)).await.map(|()| registry)
     }
 
@@ -115,7 +119,12 @@ impl ProxyRegistry {
                 // During a hot restart, the old process still answers some requests.
                 Err(error) if error.ends_with("use of closed proxy") => {}
                 Err(error) => {
-                    warn!(control.log, "cannot start a proxy"; "proxy" => &proxy.admin_addr, "error" => error);
+                    warn!(
+                        control.log,
+                        "cannot start a proxy";
+                        "proxy" => &proxy.admin_addr,
+                        "error" => error
+                    );
                 }
             }
         } else if stats.online || stats.registration.is_some() {
@@ -163,7 +172,8 @@ pub(crate) fn problems(registry: &ProxyRegistry, last: &Observations) -> Vec<Pro
                 return Some(Problem::new(ProblemKind::SilentProxy, text));
             }
             let text = format!(
-                "the proxy {addr} does not answer ({}); slots cannot change until it does, or its process has ended and it is removed",
+                "the proxy {addr} does not answer ({}); slots cannot change until it does, or \
+                 its process has ended and it is removed",
                 error.cause()
             );
             return Some(Problem::new(ProblemKind::SilentProxy, text).with_remedy(Remedy {
@@ -174,7 +184,8 @@ pub(crate) fn problems(registry: &ProxyRegistry, last: &Observations) -> Vec<Pro
         }
         let reason = missing.get(&proxy.token)?;
         let text = format!(
-            "the proxy {addr} has no lease ({reason}); no dead primary is replaced while it does not answer"
+            "the proxy {addr} has no lease ({reason}); no dead primary is replaced while it does \
+             not answer"
         );
         Some(Problem::new(ProblemKind::MissingLease, text))
     };
@@ -200,7 +211,8 @@ fn reported_problems(addr: &str, stats: &Stats) -> Vec<Problem> {
         .extend(registration.disk_problem.iter().map(|text| quoted(ProblemKind::ProxyDisk, text)));
     if registration.is_out_of_files {
         let text = format!(
-            "the proxy {addr} has reached its limit of open files, so new connections fail: raise the limit"
+            "the proxy {addr} has reached its limit of open files, so new connections fail: \
+             raise the limit"
         );
         problems.push(Problem::new(ProblemKind::ProxyFiles, text));
     }
@@ -214,7 +226,8 @@ fn reported_problems(addr: &str, stats: &Stats) -> Vec<Problem> {
         let silent = registration.sightings.iter().find(|(_, sighting)| sighting.is_none());
         let server = silent.map_or("all servers", |(server, _)| server);
         let text = format!(
-            "the proxy {addr} cannot confirm writes that another proxy can, so it is not ready: check its connection to {server}"
+            "the proxy {addr} cannot confirm writes that another proxy can, so it is not ready: \
+             check its connection to {server}"
         );
         problems.push(Problem::new(ProblemKind::CutOffProxy, text));
     }
@@ -275,11 +288,11 @@ async fn bring_online(registry: &ProxyRegistry, proxy: &Proxy) -> Result<(), Str
     crate::operations::placement::records::introduce(control, proxy).await;
     control.enroll(proxy, true).await.map_err(failed)?;
     codis_proxies::check_joining(control, proxy).await?;
-    let membership = registry.departed.membership(&proxy.token).lock_owned().await;
+    let turn = registry.departed.start_or_removal_lock(&proxy.token).lock_owned().await;
     control.check_current()?;
     known_proxy(control, &proxy.token)?;
     control.proxies.start(proxy).await.map_err(failed)?;
-    drop(membership);
+    drop(turn);
     let sentinels = control.read(|product| product.sentinels().clone());
     control.proxies.set_sentinels(proxy, &sentinels).await.map_err(failed)
 }
@@ -298,13 +311,14 @@ async fn drain_proxy(control: &Control, token: &str) -> Result<()> {
 async fn remove_proxy(registry: &ProxyRegistry, token: &str, is_forced: bool) -> Result<()> {
     let control = &registry.control;
     let proxy = known_proxy(control, token)?;
-    let _membership = registry.departed.membership(token).lock_owned().await;
+    let _turn = registry.departed.start_or_removal_lock(token).lock_owned().await;
     let stopped = control.proxies.shut_down(&proxy).await;
     let is_lost = stopped.is_err();
     if let Err(error) = stopped {
         if !is_forced {
             return Err(DashboardError::Unfinished(format!(
-                "the proxy {} does not stop: {error}; if its process has ended, remove it with force",
+                "the proxy {} does not stop: {error}; if its process has ended, remove it with \
+                 force",
                 proxy.admin_addr
             )));
         }

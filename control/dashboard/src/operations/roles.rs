@@ -70,14 +70,20 @@ pub(crate) struct Roles {
     parking: RefCell<BTreeSet<String>>,
     /// The primaries that have just disconnected their replicas.
     delaying: RefCell<BTreeSet<String>>,
-    /// By address.
+    /// The last change of each server's role, by its address.
     attempts: RefCell<BTreeMap<String, RoleAttempt>>,
 }
 
 impl Roles {
     pub(crate) fn new(control: Rc<Control>, failover: Rc<Failover>) -> Self {
-        let (busy, parking, delaying, attempts) = Default::default();
-        Self { control, failover, busy, parking, delaying, attempts }
+        Self {
+            control,
+            failover,
+            busy: Default::default(),
+            parking: Default::default(),
+            delaying: Default::default(),
+            attempts: Default::default(),
+        }
     }
 
     /// The last change of a server's role.
@@ -89,8 +95,8 @@ impl Roles {
     pub(crate) async fn run(self: Rc<Self>) {
         let control = &self.control;
         loop {
-            let (changed, answered) =
-                (control.changed.notified(), control.servers.answered.notified());
+            let changed = control.changed.notified();
+            let answered = control.servers.answered.notified();
             let begun = Instant::now();
             if control.may_act() {
                 self.start_tasks();
@@ -150,11 +156,12 @@ impl Roles {
             }
             // The event of the failover is enough.
             let is_noted = !compared.steps.iter().any(|step| matches!(step, RoleStep::TakeOver(_)));
-            let (roles, addr) = (Rc::clone(self), addr.clone());
+            let roles = Rc::clone(self);
+            let addr = addr.clone();
             self.control.spawn(async move {
                 let action = roles.change(id, &addr, NewRole::Parked).await;
                 roles.parking.borrow_mut().remove(&addr);
-                note(&roles.control, id, action.filter(|_| is_noted));
+                note(&roles.control, id, if is_noted { action } else { None });
             });
         }
     }
@@ -165,7 +172,8 @@ impl Roles {
         if !self.delaying.borrow_mut().insert(addr.clone()) {
             return;
         }
-        let (roles, addr) = (Rc::clone(self), addr.clone());
+        let roles = Rc::clone(self);
+        let addr = addr.clone();
         self.control.spawn(async move {
             if let Err(error) = roles.control.servers.disconnect_replicas(&addr).await {
                 warn!(
@@ -194,11 +202,13 @@ impl Roles {
     async fn reconcile(&self, id: u16) -> Result<()> {
         let control = &self.control;
         let due = || {
-            let compared =
-                self.failover.compare(Some(id)).remove(&id).filter(|_| control.may_act());
-            let steps = compared
-                .iter()
-                .flat_map(|one| one.steps.iter().filter(|step| self.is_due(id, one, step)));
+            let Some(compared) = self.failover.compare(Some(id)).remove(&id) else {
+                return Vec::new();
+            };
+            if !control.may_act() {
+                return Vec::new();
+            }
+            let steps = compared.steps.iter().filter(|step| self.is_due(id, &compared, step));
             steps.cloned().collect::<Vec<_>>()
         };
         histories::refresh(control, id).await;
@@ -237,7 +247,8 @@ impl Roles {
                     control,
                     id,
                     Some(format!(
-                        "{addr} gets a full synchronization, because it may have refused commands before its restart"
+                        "{addr} gets a full synchronization, because it may have refused \
+                         commands before its restart"
                     )),
                 );
             }
@@ -276,10 +287,12 @@ impl Roles {
         };
         let is_repetition = matches!(role, NewRole::Replica(primary, _) if seen.follows(primary));
         let changed = control.servers.set_role(addr, role, is_expected).await;
-        let (error, unsaved) = (changed.clone().err(), changed.ok().flatten());
-        let at = match role == NewRole::Parked && error.is_none() {
-            true => self.attempt(addr).and_then(|last| last.at),
-            false => Some(Instant::now()),
+        let error = changed.clone().err();
+        let unsaved = changed.ok().flatten();
+        let at = if role == NewRole::Parked && error.is_none() {
+            self.attempt(addr).and_then(|last| last.at)
+        } else {
+            Some(Instant::now())
         };
         let first_at = match self.attempt(addr) {
             Some(last) if is_repetition => last.first_at,
@@ -289,7 +302,12 @@ impl Roles {
         let last = self.attempts.borrow_mut().insert(addr.to_owned(), attempt);
         if let Some(error) = error {
             if last.is_none_or(|last| last.error.as_ref() != Some(&error)) {
-                warn!(control.log, "cannot set the role of a server, trying again"; "server" => addr, "error" => error);
+                warn!(
+                    control.log,
+                    "cannot set the role of a server, trying again";
+                    "server" => addr,
+                    "error" => error
+                );
             }
             return None;
         }
@@ -324,15 +342,22 @@ fn note(control: &Rc<Control>, id: u16, action: Option<String>) {
 /// Stores whether a server has the data of its primary, and updates the proxies if it serves reads.
 async fn mark(control: &Rc<Control>, id: u16, addr: &str, state: SyncState) -> Result<()> {
     let sync_state = |product: &Product| {
-        product.group(id)?.servers.iter().find(|it| it.addr == addr).map(|it| it.action.state)
+        product
+            .group(id)?
+            .servers
+            .iter()
+            .find(|server| server.addr == addr)
+            .map(|server| server.action.state)
     };
-    let (primary, compared) = (control.primary(id), control.read(sync_state));
+    let primary = control.primary(id);
+    let compared = control.read(sync_state);
     let marked = |product: &Product| {
         let is_idle =
             product.group(id).is_some_and(|group| group.promoting.state == PromotingState::Nothing);
         let is_same = is_idle && product.primary(id) == primary.as_deref();
         // An operator may just have requested its synchronization.
-        product.set_sync_state(addr, state).filter(|_| is_same && sync_state(product) == compared)
+        let change = product.set_sync_state(addr, state)?;
+        (is_same && sync_state(product) == compared).then_some(change)
     };
     control.change_if(marked).await?;
     if control.read(|product| product.serves_reads(addr)) {

@@ -53,7 +53,8 @@ pub(crate) fn problem(control: &Control) -> Option<String> {
     let is_short = (1..quorum).contains(&sentinels);
     let short = || {
         format!(
-            "the Sentinels replace no primary: `sentinel_quorum` is {quorum}, but the product has only {sentinels} of them"
+            "the Sentinels replace no primary: `sentinel_quorum` is {quorum}, but the product \
+             has only {sentinels} of them"
         )
     };
     let error = control.sentinels.error.borrow().clone();
@@ -91,8 +92,14 @@ pub(crate) async fn run(control: Rc<Control>, observer: Rc<Observer>) {
                 next_attempt = Instant::now() + RETRY_DELAY;
             }
             let is_new = configured != *control.sentinels.error.borrow();
-            if let Some(error) = configured.as_ref().filter(|_| is_new) {
-                warn!(control.log, "cannot configure the Sentinels, trying again"; "error" => error);
+            if let Some(error) = configured.as_ref()
+                && is_new
+            {
+                warn!(
+                    control.log,
+                    "cannot configure the Sentinels, trying again";
+                    "error" => error
+                );
             }
             control.sentinels.error.replace(configured);
         }
@@ -162,15 +169,21 @@ async fn follow(control: &Control, group: u16, named: &str) -> Result<()> {
     if !control.servers.role(named).await.is_ok_and(|role| role.primary.is_none()) {
         return Ok(());
     }
-    let is_member = known.servers.iter().any(|server| server.addr == named);
-    let addr = match is_member {
-        true => named.to_owned(),
-        false => known_as(control, named).await.unwrap_or_default(),
+    let is_listed = known.servers.iter().any(|server| server.addr == named);
+    let addr = if is_listed {
+        named.to_owned()
+    } else {
+        known_as(control, named).await.unwrap_or_default()
     };
     if !control.change_if(|product| switch_primary(product, group, &addr)).await? {
         return Ok(());
     }
-    info!(control.log, "the Sentinels have replaced a primary"; "group" => group, "primary" => &addr);
+    info!(
+        control.log,
+        "the Sentinels have replaced a primary";
+        "group" => group,
+        "primary" => &addr
+    );
     let action = format!("the Sentinels have made {addr} the primary of group {group}");
     control.report(action).await;
     control.fill_group(group).await
@@ -181,7 +194,8 @@ async fn is_same(one: &str, other: &str) -> bool {
     if one == other {
         return true;
     }
-    let (one, other) = (resolve(one).await, resolve(other).await);
+    let one = resolve(one).await;
+    let other = resolve(other).await;
     one.is_some() && one == other
 }
 
@@ -189,7 +203,8 @@ async fn is_same(one: &str, other: &str) -> bool {
 /// Sentinels replace its primary.
 async fn wanted(control: &Control, states: &States) -> (Wanted, Vec<String>) {
     let groups = control.read(|product| product.groups().cloned().collect::<Vec<_>>());
-    let (mut wanted, mut errors) = (Wanted::default(), Vec::new());
+    let mut wanted = Wanted::default();
+    let mut errors = Vec::new();
     for group in groups {
         let (id, Some(primary)) = (u32::from(group.id), group.servers.first()) else { continue };
         if group.promoting.state != PromotingState::Nothing {
@@ -236,7 +251,7 @@ pub(crate) async fn configure_all(control: &Control) -> Result<()> {
     configured
 }
 
-/// The same for Sentinels and proxies that need it.
+/// Like [`configure_all`], but only for the Sentinels and proxies that need it.
 async fn configure(control: &Control) -> Result<()> {
     let mut done = control.sentinels.turn.lock().await;
     let sentinels = control.read(|product| product.sentinels().servers.clone());
@@ -316,12 +331,17 @@ pub(crate) async fn remove(control: &Control, addr: &str, is_forced: bool) -> Re
     if let Err(error) = requests::forget(&control.settings, addr, None).await {
         if !is_forced {
             return Err(DashboardError::Unfinished(format!(
-                "the Sentinel {addr} still monitors the product: {error}; if it has stopped permanently, remove it \
-                 with force"
+                "the Sentinel {addr} still monitors the product: {error}; if it has stopped \
+                 permanently, remove it with force"
             )));
         }
-        warn!(control.log, "a Sentinel that does not answer was removed; it must not start again with its old \
-            configuration"; "sentinel" => addr, "error" => error);
+        warn!(
+            control.log,
+            "a Sentinel that does not answer was removed; it must not start again with its old \
+            configuration";
+            "sentinel" => addr,
+            "error" => error
+        );
     }
     let removed = |product: &Product| {
         let mut servers = product.sentinels().servers.clone();
@@ -353,8 +373,8 @@ pub(crate) async fn release(control: &Control, group: u16) -> Result<()> {
         return Ok(());
     }
     Err(DashboardError::Server(format!(
-        "the Sentinels could restore the old primary, because most of them do not answer ({}): start them, or \
-         remove them from the product with force",
+        "the Sentinels could restore the old primary, because most of them do not answer ({}): \
+         start them, or remove them from the product with force",
         failed.join("; ")
     )))
 }

@@ -13,7 +13,7 @@ use crate::operations::migrations::Migrations;
 use crate::order::{Order, OrderResult};
 use crate::product::{Product, route_text, slots_text};
 
-/// See the module.
+/// An order with the state before its execution, from which its event is written.
 pub(super) struct Record {
     order: Order,
     before: Product,
@@ -98,7 +98,8 @@ impl Record {
     }
 
     fn action(&self, result: Option<&OrderResult>) -> String {
-        let (order, before) = (&self.order, &self.before);
+        let order = &self.order;
+        let before = &self.before;
         let mut text = match (order, result) {
             (Order::Assign { slots }, Some(_)) => format!("assign {}", routes(before, slots)),
             (Order::Migrate { slots, .. }, Some(_)) => format!("migrate {}", routes(before, slots)),

@@ -32,9 +32,9 @@ pub(super) struct GroupFacts<'a> {
     pub(super) last: &'a BTreeMap<String, LastAnswer>,
     pub(super) roles: &'a Roles,
     pub(super) slots: &'a [u16],
-    /// It has or receives slots.
+    /// The group has or receives slots.
     pub(super) is_used: bool,
-    /// A copy has left keys in it.
+    /// A copy has left keys in the group.
     pub(super) has_leftovers: bool,
     pub(super) demands: Demands,
     pub(super) silent: Option<&'a SilentPrimaryReport>,
@@ -141,7 +141,8 @@ impl GroupFacts<'_> {
                 .as_ref()
                 .map(|best| format!(": promote {}, it has the most data", best.addr));
             let text = format!(
-                "the primary {addr} is dead for {silent} of {observers} dashboards and proxies{}{why}{}",
+                "the primary {addr} is dead for {silent} of {observers} dashboards and \
+                 proxies{}{why}{}",
                 advice.unwrap_or_default(),
                 self.effect("are not served")
             );
@@ -172,8 +173,10 @@ impl GroupFacts<'_> {
                     "the primary {addr} loads its data{why}{}",
                     self.effect("are not served")
                 );
-                let best =
-                    self.compared.candidate.as_ref().ok().filter(|_| self.has_failed_long(addr));
+                let best = match &self.compared.candidate {
+                    Ok(best) if self.has_failed_long(addr) => Some(best),
+                    _ => None,
+                };
                 Problem {
                     remedy: best.map(|best| self.promotion(&best.addr)),
                     ..Problem::new(ProblemKind::RestartedPrimary, text)
@@ -230,11 +233,11 @@ impl GroupFacts<'_> {
             .map(|(addr, _)| addr.as_str())
             .filter(|addr| self.state(addr).is_some());
         answering.max_by_key(|addr| {
-            let coverage = self
-                .compared
-                .coverages
-                .get(*addr)
-                .filter(|_| !self.compared.lineage.is_incomplete(addr));
+            let coverage = if self.compared.lineage.is_incomplete(addr) {
+                None
+            } else {
+                self.compared.coverages.get(*addr)
+            };
             let is_member = self.compared.members.contains(*addr) && self.keys(addr) > 0;
             (is_member, coverage.map(|coverage| coverage.offset), self.keys(addr))
         })
@@ -273,12 +276,15 @@ impl GroupFacts<'_> {
             problem.text += ". Start it again";
             return problem;
         }
-        let Some(spare) = self.spare.filter(|_| !self.slots.is_empty()) else {
-            problem.text += ". Start it again. If its data is lost, add an empty replica and promote that with force";
+        let spare = if self.slots.is_empty() { None } else { self.spare };
+        let Some(spare) = spare else {
+            problem.text += ". Start it again. If its data is lost, add an empty replica and \
+                 promote that with force";
             return problem;
         };
         problem.text = format!(
-            "{}. Start it again. If its data is lost, group {spare} can serve the slots, without their keys",
+            "{}. Start it again. If its data is lost, group {spare} can serve the slots, without \
+             their keys",
             problem.text
         );
         problem.with_choices([Remedy {
@@ -309,10 +315,8 @@ impl GroupFacts<'_> {
 
     fn expected_restore(&self) -> Option<Problem> {
         self.compared.lineage.restores_until?;
-        let (group, text) = (
-            self.group.id,
-            format!("no replica takes over until {} has restarted from a file", self.addr()),
-        );
+        let group = self.group.id;
+        let text = format!("no replica takes over until {} has restarted from a file", self.addr());
         Some(Problem::new(ProblemKind::ExpectedRestore, text).warning().with_remedy(Remedy {
             label: "Cancel the restore".to_owned(),
             command: format!("group expect-restore {group} --cancel"),
@@ -321,9 +325,11 @@ impl GroupFacts<'_> {
     }
 
     fn hidden_keys(&self) -> Option<Problem> {
-        let (addr, keys) = (self.addr(), self.keys(self.addr()));
+        let addr = self.addr();
+        let keys = self.keys(self.addr());
         let text = format!(
-            "{addr} has {keys} keys, but no slots, so clients do not find them: assign the slots of these keys to it"
+            "{addr} has {keys} keys, but no slots, so clients do not find them: assign the slots \
+             of these keys to it"
         );
         (!self.is_used && !self.has_leftovers && keys > 0)
             .then(|| Problem::new(ProblemKind::KeysWithoutSlots, text))
@@ -349,7 +355,8 @@ impl GroupFacts<'_> {
             risks.extend(flaws(own, role, self.demands).into_iter().map(Problem::from));
             if let Some(error) = self.roles.attempt(addr).and_then(|attempt| attempt.unsaved) {
                 let text = format!(
-                    "{addr} cannot save its role in its configuration file ({error}), so it has the old one after a restart"
+                    "{addr} cannot save its role in its configuration file ({error}), so it has \
+                     the old one after a restart"
                 );
                 risks.push(Problem::new(ProblemKind::UnsavedRole, text).warning());
             }

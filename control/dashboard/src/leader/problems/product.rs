@@ -28,9 +28,11 @@ pub(crate) fn of_groups(
     silent: &[SilentPrimaryReport],
     observed: &Observations,
 ) -> Vec<Problem> {
-    let (last, maintained) = (control.servers.last(), control.maintained.borrow());
+    let last = control.servers.last();
+    let maintained = control.maintained.borrow();
     control.read(|product| {
-        let (used, mut slots) = (product.used_groups(), BTreeMap::<u16, Vec<u16>>::new());
+        let used = product.used_groups();
+        let mut slots = BTreeMap::<u16, Vec<u16>>::new();
         for slot in product.slots() {
             slots.entry(slot.group_id).or_default().push(slot.id);
         }
@@ -68,19 +70,24 @@ pub(crate) fn of_groups(
 /// The groups whose replicas do not survive the machine of their primary, although the product has other machines.
 fn shared_hosts(product: &Product) -> Vec<Problem> {
     let hosts = |group: &Group| {
-        BTreeSet::from_iter(group.servers.iter().map(|it| routing::machine_of(&it.addr)))
+        BTreeSet::from_iter(group.servers.iter().map(|server| routing::machine_of(&server.addr)))
     };
     let all = BTreeSet::from_iter(product.groups().flat_map(hosts));
     let warning = |group: &Group| {
         let mut own = hosts(group);
-        let host = own.pop_first().filter(|_| own.is_empty() && group.servers.len() > 1)?;
+        let shares_one_host = own.len() == 1 && group.servers.len() > 1;
+        if !shares_one_host {
+            return None;
+        }
+        let host = own.pop_first()?;
         let text = format!(
-            "group {}: all its servers are on {host}, so the loss of that machine loses its keys. Give it a replica on another one",
+            "group {}: all its servers are on {host}, so the loss of that machine loses its \
+             keys. Give it a replica on another one",
             group.id
         );
         Some(Problem::new(ProblemKind::SharedHost, text).warning().of_group(group.id))
     };
-    product.groups().filter(|_| all.len() > 1).filter_map(warning).collect()
+    if all.len() > 1 { product.groups().filter_map(warning).collect() } else { Vec::new() }
 }
 
 /// What the primaries with slots lack of each other.
@@ -131,7 +138,8 @@ pub(crate) fn of_slots(control: &Control, product: &Product) -> Option<Problem> 
     if offline > 0 && control.events.all().iter().any(is_restore) {
         // The backup may lack the server with their keys, so nothing could warn of a rebalance.
         let text = format!(
-            "{offline} slots are offline: assign them to a group. If another server has their keys, create a group for it first; if they have none, rebalance"
+            "{offline} slots are offline: assign them to a group. If another server has their \
+             keys, create a group for it first; if they have none, rebalance"
         );
         return Some(Problem::new(ProblemKind::OfflineSlots, text));
     }

@@ -39,8 +39,12 @@ impl Failover {
                 if answers.silent_to(&proxy.admin_addr) * 2 > answers.known
                     && matches!(control.leases.dismiss(&proxy.token).await, Ok(true))
                 {
-                    warn!(control.log, "a proxy that does not answer blocks a failover, and has to give up its lease";
-                        "proxy" => &proxy.admin_addr);
+                    warn!(
+                        control.log,
+                        "a proxy that does not answer blocks a failover, and has to give up its \
+                         lease";
+                        "proxy" => &proxy.admin_addr
+                    );
                 }
             }
             sleep(ALARMED_PAUSE).await;

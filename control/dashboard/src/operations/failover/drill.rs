@@ -106,23 +106,25 @@ impl Failover {
 
 /// How long the group would take no writes.
 fn times(control: &Control, compared: &Comparison) -> String {
-    let (failover, lineage) = (control.settings.failover, &compared.lineage);
+    let failover = control.settings.failover;
+    let lineage = &compared.lineage;
     let recents = control.servers.recents();
     let last = recents.of(&lineage.primary, &lineage.run_id);
     let saves_nothing =
-        control.is_durable() || last.is_some_and(|it| it.keeps_no_more_than_replicas());
+        control.is_durable() || last.is_some_and(|state| state.keeps_no_more_than_replicas());
     let timer = if failover.is_early() && saves_nothing { Duration::ZERO } else { failover.after };
     let text = |time: Duration| {
         config::duration_text(Duration::from_secs(
             time.as_millis().div_ceil(1000).try_into().unwrap_or(u64::MAX),
         ))
     };
-    let machine = match control.leases.are_possible() {
-        true => format!(
+    let machine = if control.leases.are_possible() {
+        format!(
             "{} after the loss of its machine",
             text(failover.after.max(control.leases.time_to_end()) + SILENT_SWITCH_TIME)
-        ),
-        false => "until you act if its machine is lost with a proxy or this dashboard".to_owned(),
+        )
+    } else {
+        "until you act if its machine is lost with a proxy or this dashboard".to_owned()
     };
     format!(
         "- requests would fail or wait for up to {} after a crash, {} after a hang, and {machine}",
@@ -136,11 +138,14 @@ fn loss(control: &Control, compared: &Comparison, candidate: &Candidate) -> Stri
     if control.is_durable() {
         return "none that was acknowledged, because it is in sync".to_owned();
     }
-    let (lineage, recents) = (&compared.lineage, control.servers.recents());
+    let lineage = &compared.lineage;
+    let recents = control.servers.recents();
     // Another process has writes that the offsets do not show.
     let is_same = matches!(compared.primary, PrimaryState::Serving | PrimaryState::Silent);
-    let last = recents
-        .of(&lineage.primary, &lineage.run_id)
-        .filter(|_| is_same && !lineage.has_refused(&candidate.addr));
-    last.map_or_else(|| "unknown".to_owned(), |last| last.loss(candidate.offset).to_string())
+    match recents.of(&lineage.primary, &lineage.run_id) {
+        Some(last) if is_same && !lineage.has_refused(&candidate.addr) => {
+            last.loss(candidate.offset).to_string()
+        }
+        _ => "unknown".to_owned(),
+    }
 }

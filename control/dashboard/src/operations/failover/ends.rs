@@ -64,10 +64,10 @@ impl Refusing {
     }
 }
 
-/// See the module.
+/// Finds the primaries and in-sync replicas whose process has ended.
 #[derive(Default)]
 pub(crate) struct Ends {
-    /// By address.
+    /// The servers that refuse connections, by address.
     refusing: RefCell<BTreeMap<String, Refusing>>,
     /// Notified when a server begins to refuse.
     added: Notify,
@@ -93,14 +93,16 @@ impl Failover {
     /// The end of a group's primary, if each replica that answers has been asked since.
     pub(super) fn end_of_primary(&self, group: &Group) -> Option<End> {
         let (primary, replicas) = group.servers.split_first()?;
-        let (end, last) = (self.ends.of(&primary.addr)?, self.control.servers.last());
+        let end = self.ends.of(&primary.addr)?;
+        let last = self.control.servers.last();
         let mut answers = replicas.iter().filter_map(|replica| last.get(&replica.addr));
         answers.all(|one| one.state.is_none() || one.observed.seen >= end.since).then_some(end)
     }
 
     /// Keeps a connection to each server whose end would stop writes, until it is aborted.
     pub(super) async fn watch_processes(self: Rc<Self>) {
-        let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<String, AbortHandle>::new());
+        let mut tasks = JoinSet::new();
+        let mut running = BTreeMap::<String, AbortHandle>::new();
         loop {
             let changed = self.control.changed.notified();
             let needed = self.control.read(needed_servers);
@@ -120,9 +122,11 @@ impl Failover {
     }
 
     async fn watch_process(self: Rc<Self>, addr: String) {
-        let (servers, mut tries) = (&self.control.servers, 0_u32);
+        let servers = &self.control.servers;
+        let mut tries = 0_u32;
         loop {
-            let (begun, opened) = (Instant::now(), servers.open_presence(&addr).await);
+            let begun = Instant::now();
+            let opened = servers.open_presence(&addr).await;
             let is_refusing = opened.as_ref().is_err_and(net::ClientError::is_connection_refused);
             self.ends.set_refusing(&addr, is_refusing);
             if let Ok(presence) = opened {
@@ -141,7 +145,8 @@ impl Failover {
 
     /// Asks the observers about the servers that refuse the leader, until it is aborted.
     pub(super) async fn confirm_ends(self: Rc<Self>) {
-        let (control, ends) = (&self.control, &self.ends);
+        let control = &self.control;
+        let ends = &self.ends;
         loop {
             let addrs = Vec::from_iter(ends.refusing.borrow().keys().cloned());
             if addrs.is_empty() {
@@ -186,7 +191,8 @@ fn needed_servers(product: &Product) -> BTreeSet<String> {
             && group.promoting.state == PromotingState::Nothing
     };
     let servers = |group: &Group| {
-        let awaited = product.awaited(group.id).into_iter().flat_map(|it| it.awaited.into_keys());
+        let awaited =
+            product.awaited(group.id).into_iter().flat_map(|replicas| replicas.awaited.into_keys());
         awaited.chain(product.primary(group.id).map(str::to_owned))
     };
     product.groups().filter(is_needed).flat_map(servers).collect()

@@ -10,7 +10,7 @@ use crate::product::Comparison;
 pub(crate) enum PowerLoss {
     /// A server has each acknowledged write on its disk.
     Nothing {
-        /// Without durable writes, that is only the primary.
+        /// Whether writes are durable. If not, only the primary has them all on its disk.
         is_durable: bool,
     },
     /// No server is in sync.

@@ -75,8 +75,13 @@ impl Backups {
     }
 
     fn retain(&self, is_kept: impl Fn(&str, &Reservation) -> bool) {
-        let mut all = self.reservations.borrow_mut();
-        all.retain(|id, reservation| is_kept(id, reservation));
+        self.reservations.borrow_mut().retain(|id, reservation| is_kept(id, reservation));
+        self.publish_reservations();
+    }
+
+    /// Tells [`Control`] which activities are reserved now.
+    fn publish_reservations(&self) {
+        let all = self.reservations.borrow();
         self.control.set_reserved(all.values().map(|reservation| reservation.activity).collect());
     }
 
@@ -103,7 +108,7 @@ impl Backups {
             self.reservations
                 .borrow_mut()
                 .insert(id.to_owned(), Reservation { until, activity, layout: layout.clone() });
-            self.retain(|_, _| true);
+            self.publish_reservations();
         };
         let begin = || {
             control.admit(operation)?;

@@ -88,9 +88,9 @@ enum Task {
 /// What orders want from the running attempt.
 #[derive(Default)]
 struct Wishes {
-    /// With the id of its result.
+    /// The task that an order has requested, with the id of its result.
     task: Option<(Task, String)>,
-    /// So many orders wait for its end.
+    /// How many orders wait for the end of the attempt.
     stops: usize,
 }
 
@@ -106,7 +106,7 @@ pub(crate) struct Imports {
     frozen_report: RefCell<Weak<Option<ImportReport>>>,
     /// When the keys of the current phase began to count.
     counting_since: Cell<Option<Instant>>,
-    /// For each source.
+    /// The lag of each source.
     lags_ms: RefCell<Vec<u64>>,
     wishes: watch::Sender<Wishes>,
     /// Held by an attempt, and by the orders that begin or end an import.
@@ -115,12 +115,14 @@ pub(crate) struct Imports {
 
 /// Refuses a proxy that would accept writes.
 pub(crate) fn check_proxy(proxy: &Proxy, stats: &Stats) -> Result<(), Refusal> {
-    match stats.registration.as_ref().is_some_and(|it| it.access.is_some()) {
-        true => Ok(()),
-        false => Err(Refusal::new(format!(
-            "the proxy {} is a codis-proxy or an earlier version of Keyway, which cannot refuse writes: an import needs its upgrade",
+    if stats.registration.as_ref().is_some_and(|registration| registration.access.is_some()) {
+        Ok(())
+    } else {
+        Err(Refusal::new(format!(
+            "the proxy {} is a codis-proxy or an earlier version of Keyway, which cannot refuse \
+             writes: an import needs its upgrade",
             proxy.admin_addr
-        ))),
+        )))
     }
 }
 
@@ -153,8 +155,8 @@ impl ImportRecord {
                     url.addr
                 )));
             }
-            let listed = control.settings.logins.listed.iter().find(|it| it.addr == url.addr);
-            let login = listed.filter(|_| url.password.is_empty()).unwrap_or(&url);
+            let listed = control.settings.logins.listed.iter().find(|login| login.addr == url.addr);
+            let login = if url.password.is_empty() { listed.unwrap_or(&url) } else { &url };
             Ok(ImportSource {
                 addr: url
                     .addr
@@ -184,19 +186,17 @@ impl Imports {
     pub(crate) fn restore(control: Rc<Control>, stored: ImportRecord) -> Self {
         control.set_load_exclusive(stored.is_load);
         let record = RefCell::new(stored);
-        let (owner, report, frozen_report, counting_since, lags_ms, wishes, turn) =
-            Default::default();
         Self {
             control,
             record,
-            owner,
+            owner: Default::default(),
             is_ahead: Cell::new(false),
-            report,
-            frozen_report,
-            counting_since,
-            lags_ms,
-            wishes,
-            turn,
+            report: Default::default(),
+            frozen_report: Default::default(),
+            counting_since: Default::default(),
+            lags_ms: Default::default(),
+            wishes: Default::default(),
+            turn: Default::default(),
         }
     }
 
@@ -244,14 +244,17 @@ impl Imports {
         }
         report.keys_total = report.keys_total.max(report.keys);
         let elapsed = self.counting_since.get().map(|since| since.elapsed().as_secs());
-        report.seconds_left = elapsed.and_then(|it| {
-            (report.keys_total - report.keys).saturating_mul(it).checked_div(report.keys)
+        report.seconds_left = elapsed.and_then(|elapsed| {
+            (report.keys_total - report.keys).saturating_mul(elapsed).checked_div(report.keys)
         });
         let is_followed = report.sources.iter().all(|(_, feed)| *feed != ImportFeed::None);
         let is_following =
             !matches!(report.phase, ImportPhase::Connecting | ImportPhase::Copying) && is_followed;
-        report.lag_ms =
-            self.lags_ms.borrow().iter().copied().max().filter(|_| is_following && !report.is_cut);
+        report.lag_ms = if is_following && !report.is_cut {
+            self.lags_ms.borrow().iter().copied().max()
+        } else {
+            None
+        };
         Some(report)
     }
 
@@ -280,9 +283,9 @@ impl Imports {
 
     /// Ends the running attempt, and keeps the next one from beginning.
     async fn stop(&self) -> MutexGuard<'_, ()> {
-        self.wishes.send_modify(|it| it.stops += 1);
+        self.wishes.send_modify(|wishes| wishes.stops += 1);
         let turn = self.turn.lock().await;
-        self.wishes.send_modify(|it| it.stops -= 1);
+        self.wishes.send_modify(|wishes| wishes.stops -= 1);
         turn
     }
 
@@ -326,8 +329,8 @@ impl Imports {
         let mut import = attempt::connect(&origins, &mut targets, allows_eviction, None)
             .await
             .map_err(of_server)?;
-        let (feeds, libraries) =
-            (import.feeds(), import.extra_libraries().await.map_err(of_server)?);
+        let feeds = import.feeds();
+        let libraries = import.extra_libraries().await.map_err(of_server)?;
         let warnings = attempt::warnings(control, &origins, &import).await;
         drop(import);
         let deletion = |name| {
@@ -353,7 +356,8 @@ impl Imports {
         Ok(OrderResult::Done)
     }
 
-    /// The same sources again, perhaps with other passwords, begin the next attempt at once.
+    /// Begins the next attempt at once, for a request that repeats the sources of the running
+    /// import, perhaps with other passwords.
     async fn retry(
         &self,
 
@@ -414,7 +418,7 @@ impl Imports {
             }
             (ImportPhase::Following, _) if !report.is_cut => {
                 let id = format!("{}-{}", control.term_number(), control.next_update().1);
-                self.wishes.send_modify(|it| it.task = Some((task, id.clone())));
+                self.wishes.send_modify(|wishes| wishes.task = Some((task, id.clone())));
                 return Ok(id);
             }
             (_, Some(error)) => format!("the import does not follow its sources: {error}"),
@@ -428,7 +432,7 @@ impl Imports {
         if self.request(Task::Finish { is_forced: true }).is_ok() {
             let mut wishes = self.wishes.subscribe();
             // The product is opened in any case.
-            let _ = timeout(FORCE_TIME, wishes.wait_for(|it| it.task.is_none())).await;
+            let _ = timeout(FORCE_TIME, wishes.wait_for(|wishes| wishes.task.is_none())).await;
             if control.read(|product| product.access().is_open()) {
                 return Ok(OrderResult::Text(
                     "the product is open for writes. It lacks what the sources execute from now on"
@@ -436,18 +440,23 @@ impl Imports {
                 ));
             }
         }
-        let lack = || match self.running()?.serves_reads {
-            true => Ok("without the last changes of the sources"),
-            false if self.owner.get() == KeyOwner::Clients => Ok(
-                "with the keys that it had. Unless this import had ended before, they are only a part of those of the sources",
-            ),
-            false if self.record.borrow().allows_eviction => Err(Refusal::new(
-                "keys may be wrong after evictions: stop the writers and finish without --force, \
-                 or cancel the import",
-            )),
-            false => Err(Refusal::new(
-                "the product has only a part of the keys: wait for the copy, or cancel the import",
-            )),
+        let lack = || {
+            if self.running()?.serves_reads {
+                Ok("without the last changes of the sources")
+            } else if self.owner.get() == KeyOwner::Clients {
+                Ok("with the keys that it had. Unless this import had ended before, they are \
+                     only a part of those of the sources")
+            } else if self.record.borrow().allows_eviction {
+                Err(Refusal::new(
+                    "keys may be wrong after evictions: stop the writers and finish without \
+                     --force, or cancel the import",
+                ))
+            } else {
+                Err(Refusal::new(
+                    "the product has only a part of the keys: wait for the copy, or cancel the \
+                     import",
+                ))
+            }
         };
         lack()?;
         let _turn = self.stop().await;

@@ -27,7 +27,7 @@ const ALL_KEYS_PER_SECOND: u64 = 200_000;
 /// The last measurement, and how the proxies want its names to be shown. `None`: that is unknown.
 pub type Measured = (MemoryReport, Option<KeyNames>);
 
-/// See the module.
+/// Measures what fills the memory of the groups, and keeps the last measurement.
 pub(crate) struct Usage {
     control: Rc<Control>,
     observer: Rc<Observer>,
@@ -52,11 +52,13 @@ impl Usage {
             return Err(Refusal::new("a measurement needs a rate of at least one key per second"));
         }
         let last = self.last.borrow().clone();
-        if let Some(running) = last.as_ref().filter(|it| it.is_running.get()) {
+        if let Some(running) = last.as_ref().filter(|last| last.is_running.get()) {
             return Ok(running.started_ms);
         }
         let ids = self.control.read(|product| {
-            Vec::from_iter(product.groups().filter(|it| !it.servers.is_empty()).map(|it| it.id))
+            Vec::from_iter(
+                product.groups().filter(|group| !group.servers.is_empty()).map(|group| group.id),
+            )
         });
         let share = ALL_KEYS_PER_SECOND
             .checked_div(ids.len() as u64)
@@ -72,7 +74,7 @@ impl Usage {
                 Tally::new(*id, ids.len()).into(),
             )
         };
-        let started_ms = (now() * 1000).max(last.map_or(0, |it| it.started_ms + 1));
+        let started_ms = (now() * 1000).max(last.map_or(0, |last| last.started_ms + 1));
         let measurement = Rc::new(Measurement {
             started_ms,
             groups: ids.iter().map(group).collect(),
@@ -110,7 +112,9 @@ impl Usage {
         let chosen =
             last.groups.iter().filter(|(group, _)| only.is_none_or(|id| id == group.borrow().id));
         let tallies = Vec::from_iter(chosen.map(|(_, tally)| tally.borrow()));
-        if let Some(id) = only.filter(|_| tallies.is_empty()) {
+        if let Some(id) = only
+            && tallies.is_empty()
+        {
             return Err(Refusal::new(format!("the last measurement has no group {id}")));
         }
         let group = |(group, tally): &(RefCell<MeasuredGroup>, RefCell<Tally>)| {
@@ -129,7 +133,7 @@ impl Usage {
             is_running: last.is_running.get(),
             groups: last.groups.iter().map(group).collect(),
             hidden_because: None,
-            usage: Tally::usage(&Vec::from_iter(tallies.iter().map(|it| &**it))),
+            usage: Tally::usage(&Vec::from_iter(tallies.iter().map(|tally| &**tally))),
         };
         Ok(Some((report, self.observer.key_names(&self.control.all_proxies()))))
     }
@@ -142,17 +146,19 @@ async fn measure(
     group: &RefCell<MeasuredGroup>,
     tally: &RefCell<Tally>,
 ) {
-    let (id, mut error) = (group.borrow().id, "it has no server".to_owned());
+    let id = group.borrow().id;
+    let mut error = "it has no server".to_owned();
     for addr in servers_to_read(control, id) {
         let Ok(parsed) = addr.parse() else { continue };
         group.borrow_mut().server = addr;
         match meter.measure(&parsed, tally).await {
             Ok(()) => {
                 let dataset =
-                    control.servers.last_state(parsed.as_str()).map(|it| it.profile.dataset);
+                    control.servers.last_state(parsed.as_str()).map(|state| state.profile.dataset);
                 let plausible =
                     tally.borrow().total().1.saturating_mul(2).saturating_add(UNEXPLAINED_BYTES);
-                return group.borrow_mut().larger_dataset = dataset.filter(|it| *it > plausible);
+                return group.borrow_mut().larger_dataset =
+                    dataset.filter(|size| *size > plausible);
             }
             Err(text) => error = text,
         }
@@ -171,9 +177,10 @@ fn servers_to_read(control: &Control, group: u16) -> Vec<String> {
                 own.replicates(primary, theirs) && !is_clearly_more(theirs.keys, own.keys)
             })
         };
-        let servers = product.groups().filter(|it| it.id == group).flat_map(|it| &it.servers);
+        let servers =
+            product.groups().filter(|listed| listed.id == group).flat_map(|listed| &listed.servers);
         servers
-            .map(|it| it.addr.as_str())
+            .map(|server| server.addr.as_str())
             .filter(has_keys)
             .chain([primary])
             .map(str::to_owned)

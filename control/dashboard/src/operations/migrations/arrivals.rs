@@ -54,8 +54,8 @@ pub(crate) async fn end_departures(control: &Control, source: u16) -> Result<()>
 
 /// Waits for the current primary of a source. What its old primary deletes does not matter.
 async fn fence_source(control: &Control, source: u16, target: u16) -> Result<()> {
-    let (context, deadline) =
-        (control.context_between(source, target), Instant::now() + SOURCE_PATIENCE);
+    let context = control.context_between(source, target);
+    let deadline = Instant::now() + SOURCE_PATIENCE;
     let current = || control.primary_addr(source);
     while let Some(primary) = current() {
         let replaced = async {
@@ -69,7 +69,9 @@ async fn fence_source(control: &Control, source: u16, target: u16) -> Result<()>
             fenced = transfer::fence(&primary, &context) => match fenced {
                 Err(_) if Instant::now() < deadline => sleep(SOURCE_PAUSE).await,
                 Err(error) => {
-                    let text = format!("group {source} may still send keys to group {target}: {error}");
+                    let text = format!(
+                        "group {source} may still send keys to group {target}: {error}"
+                    );
                     return Err(DashboardError::Server(text));
                 }
                 Ok(()) => break,

@@ -56,8 +56,9 @@ pub(super) async fn check_fallback(
             .is_err()
     {
         return Err(DashboardError::Server(format!(
-            "{refusal}. Clients use scripts, so keys only move one by one with a confirmation: correct the cause. Or, if \
-             the scripts declare all keys, cancel the migration, set `migration_method = \"migrate\"` and request it again"
+            "{refusal}. Clients use scripts, so keys only move one by one with a confirmation: \
+             correct the cause. Or, if the scripts declare all keys, cancel the migration, set \
+             `migration_method = \"migrate\"` and request it again"
         )));
     }
     let text = format!("move the keys of group {} one by one, because {refusal}", batch.source);
@@ -73,6 +74,7 @@ pub(super) async fn estimate_keys(control: &Control, batch: &Batch) -> u64 {
     let slots =
         control.read(|product| product.slots_where(|slot| slot.group_id == batch.source).len());
     let keys = control.servers.info(&addr).await.map_or(0, |info| key_count(&info));
-    let (part, all) = (batch.slots.len() as u64, slots.max(1) as u64);
+    let part = batch.slots.len() as u64;
+    let all = slots.max(1) as u64;
     keys.saturating_mul(part) / all
 }

@@ -30,7 +30,7 @@ struct CopyPart<'c> {
 
 /// What has happened to a pending batch.
 pub(super) enum Copied {
-    /// Its keys have to move one by one.
+    /// The batch was not copied: its keys have to move one by one.
     No,
     /// Its slots have switched, or some of them are no longer pending.
     Ended,
@@ -62,7 +62,12 @@ impl Migrations {
         running.set_error(copied.as_ref().err().map(ToString::to_string));
         self.end_copy(&parts, matches!(copied, Ok(true))).await;
         let Err(error) = copied else { return Ok(Copied::Ended) };
-        warn!(control.log, "a copy has failed, and starts again later"; "source" => batch.source, "error" => %error);
+        warn!(
+            control.log,
+            "a copy has failed, and starts again later";
+            "source" => batch.source,
+            "error" => %error
+        );
         running.report_evictions().await;
         running.has_failed_copy.set(true);
         parts.truncate(1);
@@ -109,13 +114,15 @@ impl Migrations {
             {
                 continue;
             }
-            let (running, target) = (self.begin(&batch), batch.target);
+            let running = self.begin(&batch);
+            let target = batch.target;
             let prepared = async {
                 self.delete_leftovers(target, Some(batch.source)).await?;
                 let part = self.choose(batch, &running).await?;
-                match part.transfer.is_copy() {
-                    true => self.prepare_part(&part).await.map(|()| Some(part)),
-                    false => Ok(None),
+                if part.transfer.is_copy() {
+                    self.prepare_part(&part).await.map(|()| Some(part))
+                } else {
+                    Ok(None)
                 }
             };
             match prepared.await {
@@ -192,8 +199,10 @@ impl Migrations {
             }
         };
         let plan = |product: &Product| {
-            let valid = parts.iter().filter(|_| is_valid(&self.control, parts));
-            Ok(valid.flat_map(|part| step(product, &part.batch)).collect())
+            if !is_valid(&self.control, parts) {
+                return Ok(Vec::new());
+            }
+            Ok(parts.iter().flat_map(|part| step(product, &part.batch)).collect())
         };
         let marks =
             [(Document::Migrations, Some(serde_json::to_vec(&self.stored()).unwrap_or_default()))];
@@ -208,15 +217,23 @@ impl Migrations {
             running.progress.borrow_mut().copy = Some(phase.into());
             if has_switched {
                 self.add_arrival(batch);
-                info!(self.control.log, "slots have migrated"; "slots" => %slot_set(&batch.slots), "source" => batch.source,
-                    "target" => batch.target, "keys" => running.progress.borrow().keys);
+                info!(
+                    self.control.log,
+                    "slots have migrated";
+                    "slots" => %slot_set(&batch.slots),
+                    "source" => batch.source,
+                    "target" => batch.target,
+                    "keys" => running.progress.borrow().keys
+                );
             }
         }
         for (index, CopyPart { batch, .. }) in parts.iter().enumerate() {
-            let _ = match has_switched {
-                true if index == 0 => self.delete_leftovers(batch.source, None).await,
-                true => Ok(()),
-                false => self.delete_leftovers(batch.target, Some(batch.source)).await,
+            let _ = if !has_switched {
+                self.delete_leftovers(batch.target, Some(batch.source)).await
+            } else if index == 0 {
+                self.delete_leftovers(batch.source, None).await
+            } else {
+                Ok(())
             };
             if index > 0 {
                 self.running.borrow_mut().remove(&batch.target);
@@ -260,7 +277,10 @@ async fn while_valid<T>(
 #[cfg(feature = "sim")]
 async fn clean_up_early(parts: &[CopyPart<'_>]) {
     use transfer::sim::{CopyDefect, has_defect};
-    for part in parts.iter().filter(|_| has_defect(CopyDefect::EarlyCleanUp)) {
+    if !has_defect(CopyDefect::EarlyCleanUp) {
+        return;
+    }
+    for part in parts {
         if let Ok(leftovers) = transfer::Leftovers::connect(part.transfer.clone()).await {
             let _ = leftovers.delete(&part.transfer.request().slots).await;
             // The coordinator is slow, so that many faults occur before the switch is stored.

@@ -131,7 +131,7 @@ impl Migrations {
 
     async fn continue_drain(&self, group: u16, is_confirmed: bool) -> Result<()> {
         let control = &self.control;
-        let Some(members) = control.read(|product| product.group(group).cloned()) else {
+        let Some(drained) = control.read(|product| product.group(group).cloned()) else {
             return self.end_drain(group).await;
         };
         let is_waiting =
@@ -154,13 +154,15 @@ impl Migrations {
         if !is_confirmed {
             guard::check(Consent::Missing, copies::risk_of_group(control, group).await)?;
         }
-        let id =
-            |product: &Product| GroupId::new(group).filter(|_| self.is_drained(product, group));
-        if !control.change_if(|product| id(product).map(ProductChange::RemoveGroup)).await? {
+        let removal = |product: &Product| {
+            let id = GroupId::new(group)?;
+            self.is_drained(product, group).then_some(ProductChange::RemoveGroup(id))
+        };
+        if !control.change_if(removal).await? {
             return Ok(());
         }
         self.end_drain(group).await?;
-        let addrs: Vec<&str> = members.servers.iter().map(|server| server.addr.as_str()).collect();
+        let addrs: Vec<&str> = drained.servers.iter().map(|server| server.addr.as_str()).collect();
         let text =
             format!("remove the drained group {group} with its servers {}", addrs.join(", "));
         control.report(text.trim_end().to_owned()).await;

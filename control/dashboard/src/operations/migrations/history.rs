@@ -21,7 +21,8 @@ impl Migrations {
             arrived.extract_if(.., |groups, _| is_over(product, *groups)).collect()
         });
         for ((source, target), slots) in ended {
-            let (slots, route) = (slots_text(&Vec::from_iter(slots)), route_text(source, target));
+            let slots = slots_text(&Vec::from_iter(slots));
+            let route = route_text(source, target);
             self.control.report(format!("migrate slots {slots} {route}")).await;
         }
     }

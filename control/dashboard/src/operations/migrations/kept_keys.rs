@@ -16,7 +16,8 @@ use crate::problem::Problem;
 use crate::product::copies::leftovers_in;
 use crate::product::{Product, ProductChange, Refusal, slots_text};
 
-/// See the module.
+/// Keys that a source has kept after a switch, because the new server of their slots may have
+/// lost them (INVARIANT M-7).
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct KeptKeys {
     pub(super) group: u16,
@@ -26,7 +27,8 @@ pub(super) struct KeptKeys {
 
 impl KeptKeys {
     fn text(&self) -> String {
-        let (slots, reason) = (slots_text(&self.slots), self.reason.replace('`', "\""));
+        let slots = slots_text(&self.slots);
+        let reason = self.reason.replace('`', "\"");
         format!(
             "group {} keeps old keys of slots {slots}, which clients do not find: {reason}",
             self.group
@@ -34,7 +36,8 @@ impl KeptKeys {
     }
 
     pub(super) fn problem(&self) -> Problem {
-        let advice = "Recover what is missing, then delete them as stray keys (docs/operating/stray-keys.md)";
+        let advice = "Recover what is missing, then delete them as stray keys \
+             (docs/operating/stray-keys.md)";
         Problem::new(ProblemKind::KeptKeys, format!("{}. {advice}", self.text()))
             .of_group(self.group)
     }

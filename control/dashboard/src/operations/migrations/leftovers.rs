@@ -91,8 +91,13 @@ impl Migrations {
             "keep the keys of slots {} in group {group} as stray keys: {reason}",
             slots_text(slots)
         );
-        warn!(self.control.log, "keys stay on a server that does not serve them, as they may be the last copy";
-"group" => group, "slots" => slots_text(slots), "reason" => reason);
+        warn!(
+            self.control.log,
+            "keys stay on a server that does not serve them, as they may be the last copy";
+            "group" => group,
+            "slots" => slots_text(slots),
+            "reason" => reason
+        );
         self.control.report(text).await;
         // An unfinished copy stops its migration, which is a problem already.
         if has_switched {
@@ -118,7 +123,12 @@ impl Migrations {
         match &result {
             Ok(()) => drop(errors.remove(&group)),
             Err(error) if errors.insert(group, error.to_string()).is_none() => {
-                warn!(self.control.log, "cannot delete the keys that a copy has left"; "group" => group, "error" => %error);
+                warn!(
+                    self.control.log,
+                    "cannot delete the keys that a copy has left";
+                    "group" => group,
+                    "error" => %error
+                );
             }
             Err(_) => {}
         }

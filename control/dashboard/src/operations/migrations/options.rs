@@ -55,11 +55,12 @@ impl Migrations {
                     Ok(with_key_limit(product, slots, options.max_key_bytes).unwrap_or_default())
                 })
                 .await?;
-            self.running
-                .borrow()
-                .values()
-                .filter(|it| slots.iter().any(|(_, target)| *target == it.progress.borrow().target))
-                .for_each(|it| it.set_error(None));
+            for running in self.running.borrow().values() {
+                let target = running.progress.borrow().target;
+                if slots.iter().any(|(_, requested)| *requested == target) {
+                    running.set_error(None);
+                }
+            }
             return Ok(());
         }
         self.check_targets(slots)?;
@@ -82,7 +83,8 @@ impl Migrations {
 
     /// The options for slots, within the rates for all migrations.
     pub(super) fn options_of(&self, slots: &[u16]) -> MoveOptions {
-        let (own, (keys, bytes)) = (of_slots(&self.control, slots), self.rates());
+        let own = of_slots(&self.control, slots);
+        let (keys, bytes) = self.rates();
         let lower = |rates: [u64; 2]| rates.into_iter().filter(|rate| *rate > 0).min().unwrap_or(0);
         // INVARIANT D-10: `stray_keys.rs` deletes them.
         let stray = if own.stray == StrayKeys::Delete { StrayKeys::Refuse } else { own.stray };
@@ -110,8 +112,8 @@ fn with_key_limit(
     bytes: u64,
 ) -> Option<Vec<ProductChange>> {
     let change = |(id, target): &(u16, u16)| {
-        let slot = product.slot(*id).ok().filter(|it| {
-            it.action.target_id == *target && it.action.state != ActionState::Nothing
+        let slot = product.slot(*id).ok().filter(|slot| {
+            slot.action.target_id == *target && slot.action.state != ActionState::Nothing
         })?;
         let mut options = slot.action.options.clone();
         *options.get_mut("max_key_bytes")? = bytes.into();

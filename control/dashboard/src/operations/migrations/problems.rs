@@ -49,7 +49,8 @@ impl Migrations {
     fn problems_of(&self, running: &Running) -> Vec<Problem> {
         let progress = running.progress.borrow();
         let Some(error) = &progress.error else { return Vec::new() };
-        let (slots, target) = (&progress.slots, progress.target);
+        let slots = &progress.slots;
+        let target = progress.target;
         let obstacle = running.obstacle.borrow();
         let (kind, reason) = match &*obstacle {
             Some(Obstacle { kind, text }) => (Some(*kind), text),

@@ -29,7 +29,7 @@ use crate::product::{Product, ProductChange, Refusal, slot_set};
 /// The time limit for the checks of the servers.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The same for choosing their methods.
+/// The time limit for choosing the methods of the requested migrations.
 const CHOICE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The changes that request migrations: slots with their new groups.
@@ -67,11 +67,11 @@ pub(crate) async fn check(
         .filter_map(|(slot, target)| Some((product.slot(*slot).ok()?.group_id, *target)));
     let routes = BTreeSet::from_iter(routes);
     let mut transfers = transfers(control, slots, allow, options);
-    for transfer in
-        transfers.iter().filter(|_| options.stray == admin_api::moves::StrayKeys::Delete)
-    {
-        let risk = transfer::StrayDeletion::risk(transfer, guard::COUNT_TIME).await;
-        guard::check(consent, risk?)?;
+    if options.stray == admin_api::moves::StrayKeys::Delete {
+        for transfer in &transfers {
+            let risk = transfer::StrayDeletion::risk(transfer, guard::COUNT_TIME).await;
+            guard::check(consent, risk?)?;
+        }
     }
     if super::options::may_copy(control, options) {
         transfers = with_methods(transfers).await?;
@@ -127,7 +127,8 @@ async fn risk_of_other_clients(
 
 /// Chooses the methods of transfers. Without those whose servers do not answer: their batches choose later.
 async fn with_methods(transfers: Vec<KeyTransfer>) -> Result<Vec<KeyTransfer>, Refusal> {
-    let (deadline, mut chosen) = (Instant::now() + CHOICE_TIMEOUT, Vec::new());
+    let deadline = Instant::now() + CHOICE_TIMEOUT;
+    let mut chosen = Vec::new();
     for transfer in transfers {
         match timeout_at(deadline, transfer.with_chosen_method()).await {
             Ok(Ok(transfer)) => chosen.push(transfer),
@@ -152,7 +153,8 @@ fn transfers(
         }
     }
     let transfer = |((source, target), slots): ((u16, u16), Vec<u16>)| {
-        let (allow_scripts, allow_eviction) = (allow.scripts, allow.eviction);
+        let allow_scripts = allow.scripts;
+        let allow_eviction = allow.eviction;
         let request = TransferRequest {
             source: control.primary_addr(source)?,
             target: control.primary_addr(target)?,

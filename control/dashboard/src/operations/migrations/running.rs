@@ -160,7 +160,8 @@ impl Running {
 
     /// Adds the keys that the target has evicted to the event log.
     pub(super) async fn report_evictions(&self) {
-        let (keys, group) = (self.evicted.take(), self.progress.borrow().target);
+        let keys = self.evicted.take();
+        let group = self.progress.borrow().target;
         if keys > 0 {
             let text = format!("group {group} has evicted {keys} keys while slots migrated to it");
             self.control.report(text).await;

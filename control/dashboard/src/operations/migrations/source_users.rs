@@ -31,11 +31,19 @@ const DELETION_PAUSE: Duration = Duration::from_millis(250);
 pub(crate) async fn create(control: &Control, ends: (u16, u16)) -> Result<bool, TransferError> {
     let is_needed = control
         .read(|product| product.group(ends.0).is_some_and(|source| source.servers.len() > 1));
-    let Some(user) = user_of(control, ends).filter(|_| is_needed) else { return Ok(false) };
+    let Some(user) = user_of(control, ends) else { return Ok(false) };
+    if !is_needed {
+        return Ok(false);
+    }
     match user.create().await {
         Err(TransferError::Unfit { text }) => {
-            warn!(control.log, "the target cannot refuse late keys after a failover of the source: use Redis 6 or \
-                later, and permit ACL"; "target" => %user.target, "error" => text);
+            warn!(
+                control.log,
+                "the target cannot refuse late keys after a failover of the source: use Redis 6 or \
+                later, and permit ACL";
+                "target" => %user.target,
+                "error" => text
+            );
             Ok(false)
         }
         created => created.map(|()| true),
@@ -53,10 +61,15 @@ pub(crate) async fn admit(control: &Control, group: u16) -> Result<(), TransferE
     }
 }
 
-/// The same before proxies use the new primary of a group. If it fails, the batch repeats it.
+/// Calls [`admit`] before proxies use the new primary of a group. If that fails, the batch
+/// repeats it.
 pub(crate) async fn admit_new_primary(control: &Control, group: u16) {
     if !matches!(timeout(PROMOTION_DELAY_MAX, admit(control, group)).await, Ok(Ok(()))) {
-        warn!(control.log, "the target of a migration has no user for its source yet"; "group" => group);
+        warn!(
+            control.log,
+            "the target of a migration has no user for its source yet";
+            "group" => group
+        );
     }
 }
 
@@ -71,7 +84,12 @@ impl UserDeletions {
     pub(super) async fn delete(&self, control: &Control, ends: (u16, u16)) {
         let Some(user) = user_of(control, ends) else { return };
         let Err(error) = user.delete().await else { return };
-        warn!(control.log, "cannot delete the user of a source"; "target" => %user.target, "error" => %error);
+        warn!(
+            control.log,
+            "cannot delete the user of a source";
+            "target" => %user.target,
+            "error" => %error
+        );
         self.cancel(ends).await;
         let due = Rc::new(Mutex::new(Some(user)));
         self.0.borrow_mut().insert(ends, Rc::clone(&due));

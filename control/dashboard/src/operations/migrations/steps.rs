@@ -61,8 +61,8 @@ impl Migrations {
             ActionState::Prepared => {
                 // While the slots are locked, the old source of a cancelled migration executes its last commands.
                 let context = control.context_between(batch.source, batch.target);
-                if let Some(target) =
-                    control.primary_addr(batch.target).filter(|_| batch.source != 0)
+                if batch.source != 0
+                    && let Some(target) = control.primary_addr(batch.target)
                     && let Err(error) = transfer::fence(&target, &context).await.map_err(of_server)
                 {
                     return self.give_back(batch, error).await.map(Some);
@@ -101,7 +101,7 @@ impl Migrations {
         self.delete_leftovers(batch.target, Some(batch.source)).await?;
         if transfer
             .as_ref()
-            .is_some_and(|it| super::options::may_copy(control, &it.request().options))
+            .is_some_and(|transfer| super::options::may_copy(control, &transfer.request().options))
         {
             match Box::pin(self.copy(batch, running)).await? {
                 Copied::No => {}
@@ -121,7 +121,7 @@ impl Migrations {
             self.user_deletions.delete(control, (batch.source, batch.target)).await;
         }
         let next = Batch { state: ActionState::Preparing, ..batch.clone() };
-        Ok(Some(next).filter(|_| !begun.is_empty()))
+        Ok(if begun.is_empty() { None } else { Some(next) })
     }
 
     /// All keys have arrived: the slots belong to the target.
@@ -137,8 +137,14 @@ impl Migrations {
         self.add_arrival(batch);
         // Now with the replicas of the target.
         update_proxies(control, batch).await;
-        info!(control.log, "slots have migrated"; "slots" => %slot_set(&batch.slots), "source" => batch.source,
-            "target" => batch.target, "keys" => running.progress.borrow().keys);
+        info!(
+            control.log,
+            "slots have migrated";
+            "slots" => %slot_set(&batch.slots),
+            "source" => batch.source,
+            "target" => batch.target,
+            "keys" => running.progress.borrow().keys
+        );
         Ok(())
     }
 

@@ -30,13 +30,16 @@ impl Migrations {
             if self.delete_kept_keys(slots, consent).await? {
                 return Ok(());
             }
-            let text = "no migration waits with only these slots; `keyway admin status` shows the slots of each one";
+            let text = "no migration waits with only these slots; `keyway admin status` shows \
+                 the slots of each one";
             return Err(Refusal::new(text).into());
         }
         let mut transfers = Vec::new();
         for running in &found {
             let progress = running.progress.borrow().clone();
-            let (source, target, slots) = (progress.source, progress.target, progress.slots);
+            let source = progress.source;
+            let target = progress.target;
+            let slots = progress.slots;
             let batch = Batch { source, target, state: ActionState::Pending, slots };
             let primaries = self.control.check_primaries([source, target]).await?;
             transfers.extend(self.transfer(&primaries, &batch, running));
@@ -68,8 +71,8 @@ impl Migrations {
         running.stray_deletion.set(None);
         let deleted = deletion.run(consent == Consent::Given).await.map_err(of_server);
         let keys = KeyCount { keys: running.deleted.take(), is_complete: true };
-        let (slots, target) =
-            (slots_text(&running.progress.borrow().slots), &transfer.request().target);
+        let slots = slots_text(&running.progress.borrow().slots);
+        let target = &transfer.request().target;
         let text = format!("delete the stray keys of slots {slots} on {target}: {keys}");
         self.control.report_result(text, deleted.as_ref().err().map(ToString::to_string)).await;
         deleted

@@ -41,7 +41,10 @@ pub(super) async fn after_failure(
     let reason = transfer::reason_to_turn(transfer).await;
     // ORDER: after these requests, because a promotion can begin during them.
     let may_turn = !running.waits_for_promotion() && !primaries.is_replaced();
-    let Some(reason) = reason.filter(|_| may_turn) else { return Err(of_server(error)) };
+    let reason = match reason {
+        Some(reason) if may_turn => reason,
+        _ => return Err(of_server(error)),
+    };
     let turned = turn(control, batch, running).await?;
     running.has_turned_again.set(true);
     note(control, batch, turned.target, reason).await;
@@ -57,13 +60,19 @@ pub(super) async fn turn(control: &Control, batch: &Batch, running: &Running) ->
     running.notes.blocking.clear();
     running.is_cancelled.set(false);
     running.is_final.set(true);
-    let (source, target) = (batch.target, batch.source);
+    let source = batch.target;
+    let target = batch.source;
     {
         let mut progress = running.progress.borrow_mut();
         (progress.source, progress.target) = (source, target);
     }
-    info!(control.log, "a migration changes its direction, its keys return"; "slots" => %slot_set(&batch.slots),
-        "source" => source, "target" => target);
+    info!(
+        control.log,
+        "a migration changes its direction, its keys return";
+        "slots" => %slot_set(&batch.slots),
+        "source" => source,
+        "target" => target
+    );
     Ok(Batch { source, target, state: ActionState::Prepared, slots: batch.slots.clone() })
 }
 

@@ -49,8 +49,8 @@ pub(crate) async fn plan(
         Share::Load => match of_slots(control).await {
             Some(weights) if weights.iter().sum::<u64>() < REQUESTS_MIN => {
                 let text = format!(
-                    "there were fewer than {REQUESTS_MIN} requests in {} seconds, too few to compare the load of \
-                     the slots: use another share",
+                    "there were fewer than {REQUESTS_MIN} requests in {} seconds, too few to \
+                     compare the load of the slots: use another share",
                     MEASURED.as_secs()
                 );
                 return Err(Refusal::new(text).into());

@@ -98,7 +98,8 @@ impl Records {
 
     /// `None` unless it has written.
     async fn collect(&self, control: &Control, turn: usize) -> Option<()> {
-        let (mut known, proxies) = (self.known.lock().await, control.all_proxies());
+        let mut known = self.known.lock().await;
+        let proxies = control.all_proxies();
         let proxy = proxies.get(turn.checked_rem(proxies.len())?)?;
         let mut live = control.proxies.placement(proxy).await.ok()?.usage?;
         self.vouches.borrow_mut().merge(&live.vouches);
@@ -122,7 +123,8 @@ impl Records {
 
     /// Removes records from all proxies and from the store. Returns the most that one of them had.
     pub(crate) async fn dismiss(&self, control: &Control, dismissal: &Dismissal) -> Result<usize> {
-        let (mut known, mut count) = (self.known.lock().await, 0);
+        let mut known = self.known.lock().await;
+        let mut count = 0;
         for proxy in control.all_proxies() {
             count =
                 count.max(control.proxies.dismiss(&proxy, dismissal).await.map_err(Refusal::new)?);

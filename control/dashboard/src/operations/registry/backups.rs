@@ -19,14 +19,14 @@ const FORMAT: u64 = routing::placement::JOINS_FORMAT;
 /// The format for durable writes.
 const DURABLE_FORMAT: u64 = 3;
 
-/// See the module.
+/// The backup of a product as a JSON document, without keys and passwords.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Backup {
     format: u64,
     product_name: String,
     pub(super) generation: Generation,
     groups: Vec<Group>,
-    /// Without those that are offline.
+    /// The slots, without those that are offline.
     slots: Vec<Slot>,
     pub(super) proxies: Vec<Proxy>,
     sentinels: Vec<String>,
@@ -62,9 +62,12 @@ pub(super) fn write(control: &Control) -> Result<String, Refusal> {
 
 impl Backup {
     pub(super) fn parse(json: Value) -> Result<Self, Refusal> {
-        if let Some(format) = json.get("format").and_then(Value::as_u64).filter(|it| *it > FORMAT) {
+        if let Some(format) =
+            json.get("format").and_then(Value::as_u64).filter(|format| *format > FORMAT)
+        {
             return Err(Refusal::new(format!(
-                "the backup has format {format}, but this version only reads formats up to {FORMAT}: use a newer one"
+                "the backup has format {format}, but this version only reads formats up to \
+                 {FORMAT}: use a newer one"
             )));
         }
         let backup: Self = serde_json::from_value(json).map_err(invalid)?;

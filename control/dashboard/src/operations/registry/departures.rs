@@ -38,15 +38,15 @@ pub(super) struct DepartedProxies {
     proxies: RefCell<Vec<Proxy>>,
     /// Held while they are stored.
     saving: Mutex<()>,
-    /// By token.
-    memberships: RefCell<BTreeMap<String, Weak<Mutex<()>>>>,
+    /// The locks of [`Self::start_or_removal_lock`], by the token of the proxy.
+    locks: RefCell<BTreeMap<String, Weak<Mutex<()>>>>,
 }
 
 impl DepartedProxies {
     /// Held while a proxy is started or removed. One that stops may return at once. If it were started before its removal is
     /// stored, it would serve clients without ever getting another update.
-    pub(super) fn membership(&self, token: &str) -> Arc<Mutex<()>> {
-        let mut locks = self.memberships.borrow_mut();
+    pub(super) fn start_or_removal_lock(&self, token: &str) -> Arc<Mutex<()>> {
+        let mut locks = self.locks.borrow_mut();
         locks.retain(|_, lock| lock.strong_count() > 0);
         let lock = locks.get(token).and_then(Weak::upgrade).unwrap_or_default();
         locks.insert(token.to_owned(), Arc::downgrade(&lock));
@@ -70,7 +70,9 @@ pub(super) async fn begin(registry: Rc<ProxyRegistry>) -> Result<(), Coordinator
 async fn add_returned(registry: &ProxyRegistry) {
     let control = &registry.control;
     let departed = registry.departed.proxies.borrow().clone();
-    for (proxy, _) in control.answering(departed, PERIOD).await.iter().filter(|it| !it.1.closed) {
+    for (proxy, _) in
+        control.answering(departed, PERIOD).await.iter().filter(|(_, stats)| !stats.closed)
+    {
         let addr = &proxy.admin_addr;
         match add_proxy(registry, addr, false, Consent::Missing).await {
             Ok(()) => control.report(format!("add the proxy {addr} again")).await,
@@ -109,12 +111,13 @@ pub(super) fn has_ended(stats: &Stats) -> bool {
 pub(super) async fn remove(registry: &ProxyRegistry, proxy: &Proxy, stats: &Stats) -> Result<()> {
     let control = &registry.control;
     let token = &proxy.token;
-    let _membership = registry.departed.membership(token).lock_owned().await;
+    let _turn = registry.departed.start_or_removal_lock(token).lock_owned().await;
     // INVARIANT G-3: a new process may have been started since the report.
     if control.answering(vec![proxy.clone()], PERIOD).await.iter().any(|(_, now)| !has_ended(now)) {
         return Ok(());
     }
-    let returns = stats.registration.as_ref().is_some_and(|it| it.has_dashboard_argument);
+    let returns =
+        stats.registration.as_ref().is_some_and(|registration| registration.has_dashboard_argument);
     if !returns && !stats.draining {
         update(registry, |departed| {
             // An operator may have removed it.
@@ -138,8 +141,10 @@ pub(super) async fn remove_former(
     proxy: &Proxy,
     stats: &Stats,
 ) -> Result<()> {
-    let (control, leases) = (&registry.control, &registry.control.leases);
-    let names = stats.registration.as_ref().map_or(&[][..], |it| &it.former_processes);
+    let control = &registry.control;
+    let leases = &registry.control.leases;
+    let names =
+        stats.registration.as_ref().map_or(&[][..], |registration| &registration.former_processes);
     if names.is_empty() {
         return Ok(());
     }
@@ -153,7 +158,7 @@ pub(super) async fn remove_former(
     };
     for former in control.all_proxies().into_iter().filter(is_former) {
         let token = &former.token;
-        let _membership = registry.departed.membership(token).lock_owned().await;
+        let _turn = registry.departed.start_or_removal_lock(token).lock_owned().await;
         if !control.answering(vec![former.clone()], PERIOD).await.is_empty() {
             continue;
         }
@@ -167,7 +172,8 @@ pub(super) async fn remove_former(
             && control.change_if(removal).await?
         {
             leases.forget(token).await.map_err(DashboardError::Store)?;
-            let (old, new) = (&former.admin_addr, &proxy.admin_addr);
+            let old = &former.admin_addr;
+            let new = &proxy.admin_addr;
             control.report(format!("remove the proxy {old}, which has returned as {new}")).await;
         }
     }

@@ -31,7 +31,9 @@ const VALID_MIN: Duration = Duration::from_secs(20);
 
 /// Sends changes and renewals until it is aborted.
 pub(crate) async fn run(control: Rc<Control>, failover: Rc<Failover>) {
-    let (mut sent, mut renewal, mut check) = (BTreeMap::new(), Instant::now(), Instant::now());
+    let mut sent = BTreeMap::new();
+    let mut renewal = Instant::now();
+    let mut check = Instant::now();
     loop {
         let changed = control.changed.notified();
         let expected = expected_primaries(&control);
@@ -50,7 +52,8 @@ pub(crate) async fn run(control: Rc<Control>, failover: Rc<Failover>) {
             let form = Rc::new(form(&control, expected.clone()));
             let proxies = control.all_proxies();
             for proxy in proxies {
-                let (client, form) = (Rc::clone(&control.proxies), Rc::clone(&form));
+                let client = Rc::clone(&control.proxies);
+                let form = Rc::clone(&form);
                 control.spawn(async move { drop(client.expect_primaries(&proxy, &form).await) });
             }
             sent = expected;

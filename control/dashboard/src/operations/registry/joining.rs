@@ -138,7 +138,7 @@ async fn check_features(control: &Control, proxy: &Proxy, stats: &Stats) -> Resu
     crate::operations::durability::check_proxy(
         proxy,
         stats,
-        control.read(|it| it.durability().mode),
+        control.read(|product| product.durability().mode),
     )?;
     if !control.read(|product| product.access().is_open()) {
         crate::operations::keys::imports::check_proxy(proxy, stats)?;
@@ -156,7 +156,8 @@ async fn brought_table(
     let (is_known, has_slots) = control
         .read(|product| (product.proxy(&proxy.token).is_some(), product.has_assigned_slots()));
     // Earlier versions do not report where their slots come from.
-    let is_own = stats.online || stats.registration.as_ref().is_some_and(|it| it.has_own_slots);
+    let is_own = stats.online
+        || stats.registration.as_ref().is_some_and(|registration| registration.has_own_slots);
     if is_known || generation_of(stats) != Generation::default() || (has_slots && !is_own) {
         return Ok(None);
     }
@@ -196,8 +197,9 @@ async fn brought_table(
     }
     if table.slots.iter().any(|slot| slot.locked || !slot.migrate_from.is_empty()) {
         let risk = format!(
-            "slots of the proxy {addr} are migrating: let that move end first, on the proxy that runs it; if it \
-             continues while the dashboard migrates the same slots, keys can be lost"
+            "slots of the proxy {addr} are migrating: let that move end first, on the proxy that \
+             runs it; if it continues while the dashboard migrates the same slots, keys can be \
+             lost"
         );
         guard::require(consent, risk)?;
     }

@@ -28,7 +28,8 @@ pub(crate) async fn follow_dashboards(control: Rc<Control>) {
 /// Stores that the lease of a lost proxy has ended, while its panel can still confirm that. Later, its dashboards may all
 /// have other addresses.
 async fn end_lost_lease(control: &Control, proxy: &Proxy) {
-    let (leases, token) = (&control.leases, &proxy.token);
+    let leases = &control.leases;
+    let token = &proxy.token;
     let is_lost = leases.is_revoked(token)
         || (leases.has_old_panel(token) && control.proxies.stats(proxy).await.is_err());
     // INVARIANT F-7.

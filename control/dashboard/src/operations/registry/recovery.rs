@@ -53,8 +53,8 @@ pub(super) async fn recover(
     let mut groups = tables::groups_of(control, best, true).await?;
     let migrating = best.slots.iter().filter(|slot| !slot.migrate_from.is_empty()).count();
     let text = format!(
-        "the state of the proxy {} was taken over; groups with slots: {}, their servers: {}, migrating slots: \
-         {migrating}",
+        "the state of the proxy {} was taken over; groups with slots: {}, their servers: {}, \
+         migrating slots: {migrating}",
         best.proxy.admin_addr,
         groups.len(),
         groups.values().map(Vec::len).sum::<usize>(),
@@ -81,9 +81,10 @@ pub(super) async fn restore(
     let has_witness = all.iter().any(|table| table.is_online && table.has_slots());
     // It also knows whether an import runs.
     let marks = if has_witness { Marks::default() } else { Marks::of(control, &new).await };
-    let corrected = match by_keys || !has_witness {
-        true => check_keys(control, &mut new, by_keys, &marks, consent).await?,
-        false => String::new(),
+    let corrected = if by_keys || !has_witness {
+        check_keys(control, &mut new, by_keys, &marks, consent).await?
+    } else {
+        String::new()
     };
     let slots = new.all_forms(&Proxy::default());
     let generations = control.store.generations();
@@ -117,11 +118,15 @@ async fn check_keys(
     consent: Consent,
 ) -> Result<String> {
     let evidence = KeyEvidence::of(control, product).await;
-    let (text, mut risks) = (evidence.text(), evidence.doubts);
+    let text = evidence.text();
+    let mut risks = evidence.doubts;
     risks.extend(rival_primaries(control, product).await);
     risks.extend(marks.risk());
     if !by_keys && !text.is_empty() {
-        risks.push(format!("{text}: clients would not find them. `restore --by-keys` gives each slot to the group with its keys, or leaves it offline"));
+        risks.push(format!(
+            "{text}: clients would not find them. `restore --by-keys` gives each slot \
+             to the group with its keys, or leaves it offline"
+        ));
     }
     guard::check(consent, (!risks.is_empty()).then(|| risks.join("; ")))?;
     let silent = silent_replicas(control, product).await;
@@ -183,7 +188,10 @@ impl Marks {
 
 /// Removes the marks before clients can write (INVARIANT D-16). An import that this store knows removes them itself.
 async fn unmark(control: &Control, marked: &[String]) -> Result<()> {
-    for addr in marked.iter().filter(|_| control.read(|product| product.access().is_open())) {
+    for addr in marked {
+        if !control.read(|product| product.access().is_open()) {
+            continue;
+        }
         if !control.servers.delete_library(addr, IMPORT_MARK).await {
             let text = format!("{addr} has not deleted the function library {IMPORT_MARK}");
             return Err(DashboardError::Server(text));
@@ -200,7 +208,8 @@ async fn silent_replicas(control: &Control, product: &Product) -> String {
     match Vec::from_iter(silent.into_iter().flatten()).join(", ") {
         addrs if addrs.is_empty() => addrs,
         addrs => format!(
-            "; warning: these replicas do not answer, and have newer keys if they have taken over since the backup: {addrs}"
+            "; warning: these replicas do not answer, and have newer keys if they have taken \
+             over since the backup: {addrs}"
         ),
     }
 }
@@ -214,7 +223,8 @@ async fn rival_primaries(control: &Control, product: &Product) -> Vec<String> {
         let (first, others) = group.servers.split_first()?;
         let roles = join_all(others.iter().map(|other| is_primary(&other.addr))).await;
         let (rival, _) = others.iter().zip(roles).find(|(_, is_primary)| *is_primary)?;
-        let (listed, rival) = (&first.addr, &rival.addr);
+        let listed = &first.addr;
+        let rival = &rival.addr;
         control.servers.state(listed).await.ok().filter(|state| state.link.is_none()).map(|_| {
             format!(
                 "clients would use {listed}, but {rival} of group {} is a primary, too. If it \
@@ -258,7 +268,9 @@ async fn confirm_loss(
             let addr = &table.proxy.admin_addr;
             return guard::require(consent, format!("the proxy {addr} has other slots, so {loss}"));
         }
-        if let Some(risk) = risk_of_rules(&table.placement, rules).filter(|_| table.has_slots()) {
+        if let Some(risk) = risk_of_rules(&table.placement, rules)
+            && table.has_slots()
+        {
             return guard::require(
                 consent,
                 format!("on the proxy {}, {risk}", table.proxy.admin_addr),
@@ -278,7 +290,8 @@ async fn replace(
 ) -> Result<String> {
     let accepted: Vec<_> = proxies.iter().map(|table| table.generation).chain(generation).collect();
     let with_proxies = |product: &Product| {
-        let (mut changes, mut copy) = (plan(product)?, product.clone());
+        let mut changes = plan(product)?;
+        let mut copy = product.clone();
         for table in proxies.iter().filter(|table| product.proxy(&table.proxy.token).is_none()) {
             let change = copy.register_proxy(table.proxy.clone());
             copy.apply(std::slice::from_ref(&change));

@@ -53,7 +53,8 @@ pub(super) async fn groups_of(
 ) -> Result<BTreeMap<u16, Vec<String>>, Refusal> {
     let search = async |(id, primary): (u16, String)| {
         let mut known = control.servers_of(id);
-        let slot = table.iter().find(|it| it.backend_addr == primary && it.migrate_from.is_empty());
+        let slot =
+            table.iter().find(|slot| slot.backend_addr == primary && slot.migrate_from.is_empty());
         known.extend(slot.into_iter().flat_map(|slot| slot.replica_groups.concat()));
         let kept = groups.iter().map(|group| &group.servers).find(|addrs| addrs.contains(&primary));
         (id, registry(&control.servers, primary, kept.cloned().unwrap_or_default(), known).await)
@@ -77,13 +78,14 @@ async fn registry(
         Some(_) => servers.role(&primary).await.map(|role| role.replicas).unwrap_or_default(),
         None => Vec::new(),
     };
-    let mut run_ids: BTreeSet<String> = of_primary.iter().map(|it| field(it, "run_id")).collect();
+    let mut run_ids: BTreeSet<String> =
+        of_primary.iter().map(|info| field(info, "run_id")).collect();
     let mut registry = vec![primary.clone()];
     for addr in kept.iter().chain(&known).chain(&listed) {
         if registry.contains(addr) {
             continue;
         }
-        let is_member = match servers.info(addr).await {
+        let is_in_group = match servers.info(addr).await {
             Ok(info) => {
                 let has_history = |of_primary: &ServerInfo| {
                     field(&info, "master_replid") == field(of_primary, "master_replid")
@@ -97,7 +99,9 @@ async fn registry(
             }
             Err(_) => kept.contains(addr) || known.contains(addr),
         };
-        registry.extend(is_member.then(|| addr.clone()));
+        if is_in_group {
+            registry.push(addr.clone());
+        }
     }
     registry
 }

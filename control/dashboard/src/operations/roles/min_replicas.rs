@@ -40,7 +40,12 @@ pub(crate) async fn run(control: Rc<Control>) {
             };
             let replicas = limit(&info, wanted);
             if let Err(error) = control.servers.set_min_replicas(&addr, replicas, max_lag).await {
-                warn!(control.log, "cannot set min-replicas-to-write"; "server" => addr, "error" => error);
+                warn!(
+                    control.log,
+                    "cannot set min-replicas-to-write";
+                    "server" => addr,
+                    "error" => error
+                );
             }
         }
         sleep(PERIOD).await;

@@ -98,7 +98,8 @@ pub(crate) async fn check_replica(
 
 fn too_old(addr: &str, primary: &str, keys: u64) -> String {
     format!(
-        "{addr} is older than {primary}: as its replica, it would delete its {keys} keys, and probably fail to load the new ones"
+        "{addr} is older than {primary}: as its replica, it would delete its {keys} keys, and \
+         probably fail to load the new ones"
     )
 }
 
@@ -146,7 +147,8 @@ pub(crate) async fn synchronize(control: &Control, addr: &str, consent: Consent)
     if addr == look.primary || look.compared.primary == PrimaryState::Lost {
         return keep_primary(control, &look, consent).await;
     }
-    let (keys, primary) = (keys_of(control, addr), &look.primary);
+    let keys = keys_of(control, addr);
+    let primary = &look.primary;
     let risk = match look.verdict(addr) {
         Some(ReplicaState::Twin(other)) => {
             return Err(Refusal::new(format!("{addr} is the same server as {other}")).into());
@@ -154,7 +156,8 @@ pub(crate) async fn synchronize(control: &Control, addr: &str, consent: Consent)
         Some(ReplicaState::TooOld) => too_old(addr, primary, keys),
         Some(ReplicaState::OnlyCopy) => {
             format!(
-                "{addr} has {keys} keys and may be their only copy: it deletes them as a replica of {primary}, which has {} keys",
+                "{addr} has {keys} keys and may be their only copy: it deletes them as a replica \
+                 of {primary}, which has {} keys",
                 keys_of(control, primary)
             )
         }
@@ -176,7 +179,8 @@ pub(crate) async fn synchronize(control: &Control, addr: &str, consent: Consent)
 
 /// Makes the primary of the product a primary, with the data that it has.
 async fn keep_primary(control: &Control, look: &Look, consent: Consent) -> Result<()> {
-    let (id, addr) = (look.id, &look.primary);
+    let id = look.id;
+    let addr = &look.primary;
     let state = control.servers.state(addr).await.map_err(DashboardError::Server)?;
     if look.compared.primary == PrimaryState::Lost {
         let others: Vec<&String> = look
@@ -224,7 +228,8 @@ pub(crate) async fn promote(
     consent: Consent,
 ) -> Result<OrderResult> {
     let look = Look::at(control, group).await?;
-    let (primary, old) = (&look.compared.primary, &look.primary);
+    let primary = &look.compared.primary;
+    let old = &look.primary;
     if addr == old && matches!(primary, PrimaryState::Demoted(_) | PrimaryState::Lost) {
         return keep_primary(control, &look, consent).await.map(|()| OrderResult::Done);
     }
@@ -241,19 +246,23 @@ pub(crate) async fn promote(
         promotions::promote_planned(control, group, addr, consent).await?;
         let is_late = timeout(FOLLOW_TIMEOUT, await_followers(control, group)).await.is_err()
             || !control.may_act();
-        return Ok(match is_older {
-            true => OrderResult::Text(format!(
+        return Ok(if is_older {
+            OrderResult::Text(format!(
                 "{addr} is the new primary. {old} cannot load its snapshots: upgrade or replace it"
-            )),
-            false if is_late => OrderResult::Text(format!(
-                "{addr} is the new primary. Not all other servers are known to follow it yet: see `status`"
-            )),
-            false => OrderResult::Done,
+            ))
+        } else if is_late {
+            OrderResult::Text(format!(
+                "{addr} is the new primary. Not all other servers are known to follow it yet: \
+                 see `status`"
+            ))
+        } else {
+            OrderResult::Done
         });
     }
     let state = control.servers.state(addr).await.map_err(DashboardError::Server)?;
     let mut risks = risks(control, &look, addr, &state);
-    let is_member = control.read(|it| it.durability().has_member(group, addr, &state.run_id));
+    let is_member =
+        control.read(|product| product.durability().has_member(group, addr, &state.run_id));
     risks.extend(
         (is_member == Some(false))
             .then(|| format!("{addr} is not in sync, so it may lack acknowledged writes")),
@@ -263,14 +272,15 @@ pub(crate) async fn promote(
         (true, _) => Cause::Lost,
         (false, _) => guard::require(consent, risks.join("; ")).map(|()| Cause::Forced)?,
     };
-    let loss = match risks.is_empty() {
-        true if is_member.is_some() => {
-            "It was in sync, so no acknowledged write is lost".to_owned()
-        }
-        true => format!(
-            "The old one did not answer as a primary: writes that it had not sent to {addr} are lost"
-        ),
-        false => format!("As confirmed: {}", risks.join("; ")),
+    let loss = if !risks.is_empty() {
+        format!("As confirmed: {}", risks.join("; "))
+    } else if is_member.is_some() {
+        "It was in sync, so no acknowledged write is lost".to_owned()
+    } else {
+        format!(
+            "The old one did not answer as a primary: writes that it had not sent to \
+             {addr} are lost"
+        )
     };
     Ok(match promotions::promote(control, group, addr, cause).await? {
         Promoted::WithoutPrimary if cause != Cause::Swapped => {
@@ -298,7 +308,8 @@ async fn await_followers(control: &Control, group: u16) {
 /// What the promotion of a server loses, besides the last writes of a dead primary.
 fn risks(control: &Control, look: &Look, addr: &str, state: &ServerState) -> Vec<String> {
     let Look { id, primary, compared } = look;
-    let (coverage, keys) = (compared.coverages.get(addr), state.keys);
+    let coverage = compared.coverages.get(addr);
+    let keys = state.keys;
     let best = compared
         .candidate
         .as_ref()
@@ -314,10 +325,12 @@ fn risks(control: &Control, look: &Look, addr: &str, state: &ServerState) -> Vec
             "{addr} has never received the data of its primary: it would serve an empty group"
         )),
         (None, _) if !is_copy => Some(format!(
-            "the {keys} keys of {addr} may not come from the primary {primary}: the group would lose its own"
+            "the {keys} keys of {addr} may not come from the primary {primary}: the group would \
+             lose its own"
         )),
         (Some(coverage), _) if coverage.has_diverged => Some(format!(
-            "{addr} does not follow the primary yet, so its data is outdated: it has {keys} keys of an earlier primary"
+            "{addr} does not follow the primary yet, so its data is outdated: it has {keys} keys \
+             of an earlier primary"
         )),
         (_, Some(best)) => Some(format!(
             "{addr} has {keys} keys, but {} has newer data, with {} keys",
@@ -367,7 +380,8 @@ fn risks(control: &Control, look: &Look, addr: &str, state: &ServerState) -> Vec
 
 /// What a replica is known to lack, by the last answers of its primary.
 fn shortfall(control: &Control, look: &Look, addr: &str, keys: u64) -> Option<String> {
-    let (lineage, recents) = (&look.compared.lineage, control.servers.recents());
+    let lineage = &look.compared.lineage;
+    let recents = control.servers.recents();
     let last = recents.of(&lineage.primary, &lineage.run_id);
     let lag = last
         .zip(look.compared.coverages.get(addr))

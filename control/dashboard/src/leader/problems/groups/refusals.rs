@@ -53,7 +53,8 @@ impl GroupFacts<'_> {
         let advice = [
             (
                 "BUSY",
-                "Send SCRIPT KILL or FUNCTION KILL to it. If the script has written, only SHUTDOWN NOSAVE ends it",
+                "Send SCRIPT KILL or FUNCTION KILL to it. If the script has written, only \
+                 SHUTDOWN NOSAVE ends it",
             ),
             ("max number of clients", "Close some of its clients, or raise its maxclients"),
             ("WRONGPASS", &password_advice),
@@ -71,7 +72,8 @@ impl GroupFacts<'_> {
     pub(super) fn refused_clients(&self) -> Option<Problem> {
         let (proxy, cause) = self.proxy_refusal?;
         let text = format!(
-            "requests of the proxy {proxy} to the primary {} fail ({cause:.200}). The logs of both may have the reason",
+            "requests of the proxy {proxy} to the primary {} fail ({cause:.200}). The logs of \
+             both may have the reason",
             self.addr()
         );
         Some(Problem::new(ProblemKind::RefusedRequests, text))
@@ -80,18 +82,21 @@ impl GroupFacts<'_> {
     pub(super) fn unchecked_primary(&self) -> Option<Problem> {
         let WriteRefusal::Unknown(error) = self.write_refusal.as_ref()? else { return None };
         let text = format!(
-            "it is unknown whether the primary {} accepts writes: permit SETRANGE to the dashboard ({error})",
+            "it is unknown whether the primary {} accepts writes: permit SETRANGE to the \
+             dashboard ({error})",
             self.addr()
         );
         Some(Problem::new(ProblemKind::UncheckedPrimary, text).warning())
     }
 
-    /// Not for a cache that has keys to evict.
+    /// The problem of a primary whose memory is nearly full, unless it is a cache that has keys to
+    /// evict.
     pub(super) fn nearly_full_primary(&self) -> Option<Problem> {
         let info = self.last.get(self.addr())?.observed.answer.as_ref().ok()?;
         let policy = info.get("maxmemory_policy")?;
-        let has_deadlines =
-            || info.values().any(|it| it.starts_with("keys=") && !it.contains(",expires=0,"));
+        let has_deadlines = || {
+            info.values().any(|value| value.starts_with("keys=") && !value.contains(",expires=0,"))
+        };
         if policy.starts_with("allkeys") || (policy.starts_with("volatile") && has_deadlines()) {
             return None;
         }

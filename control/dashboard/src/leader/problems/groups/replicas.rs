@@ -9,7 +9,8 @@ use crate::product::{PARKED, PrimaryState, ReplicaState, Standing};
 
 impl GroupFacts<'_> {
     pub(super) fn replica(&self, addr: &str, verdict: &ReplicaState) -> Option<Problem> {
-        let (primary, keys) = (self.addr(), self.keys(addr));
+        let primary = self.addr();
+        let keys = self.keys(addr);
         let is_requested = self
             .group
             .servers
@@ -41,7 +42,8 @@ impl GroupFacts<'_> {
             ReplicaState::Behind => (
                 ProblemKind::ReplicaBehind,
                 format!(
-                    "the replica {addr} is more than 10 seconds behind, and cannot take over: check its connection to {primary}, or remove it"
+                    "the replica {addr} is more than 10 seconds behind, and cannot take over: \
+                     check its connection to {primary}, or remove it"
                 ),
             ),
             ReplicaState::Disconnected => (
@@ -70,7 +72,8 @@ impl GroupFacts<'_> {
             ReplicaState::TooOld => (
                 ProblemKind::OldReplica,
                 format!(
-                    "{addr} cannot load the snapshots of the newer primary {primary}, and keeps its {keys} keys: upgrade it, or remove it"
+                    "{addr} cannot load the snapshots of the newer primary {primary}, and keeps \
+                     its {keys} keys: upgrade it, or remove it"
                 ),
             ),
             ReplicaState::Twin(other) => {
@@ -85,7 +88,7 @@ impl GroupFacts<'_> {
         Some(Problem { remedy, ..Problem::new(kind, text) })
     }
 
-    /// Of a server that does not answer (INVARIANT W-3).
+    /// Whether a server that does not answer may have the only copy of keys (INVARIANT W-3).
     fn may_have_only_copy(&self, addr: &str) -> bool {
         let known = self.compared.lineage.server(addr);
         let has_followed = !known.run_id.is_empty();
@@ -99,30 +102,33 @@ impl GroupFacts<'_> {
             self.keys(addr),
             self.keys(self.addr())
         );
-        Some(match self.state(addr)?.evicts_as_replica {
-            true => Problem::new(
+        Some(if self.state(addr)?.evicts_as_replica {
+            Problem::new(
                 ProblemKind::EvictingReplica,
                 text + ": it evicts keys. Set its replica-ignore-maxmemory to yes",
-            ),
-            false => Problem::new(ProblemKind::IncompleteReplica, text)
-                .with_remedy(synchronization(addr)),
+            )
+        } else {
+            Problem::new(ProblemKind::IncompleteReplica, text).with_remedy(synchronization(addr))
         })
     }
 
     fn refusing(&self, addr: &str) -> Option<Problem> {
         let text = format!(
-            "the replica {addr} has refused commands of its primary, and lacks their writes. Its log names them"
+            "the replica {addr} has refused commands of its primary, and lacks their writes. Its \
+             log names them"
         );
         let is_older = self.state(addr)?.software.may_refuse(&self.state(self.addr())?.software);
-        let (advice, remedy) = match is_older {
-            true => (
+        let (advice, remedy) = if is_older {
+            (
                 "Restart it with the version and the modules of the primary, or remove it",
                 self.replica_remedy(addr, &ReplicaState::Refusing)?,
-            ),
-            false => (
-                "Correct the cause, such as a renamed command or a limit of memory, and synchronize it",
+            )
+        } else {
+            (
+                "Correct the cause, such as a renamed command or a limit of memory, and \
+                 synchronize it",
                 synchronization(addr),
-            ),
+            )
         };
         Some(
             Problem::new(ProblemKind::RefusingReplica, format!("{text}. {advice}"))
@@ -134,8 +140,9 @@ impl GroupFacts<'_> {
     fn only_copy(&self, addr: &str) -> Problem {
         let primary = self.addr();
         let mut text = format!(
-            "{addr} should be a replica, but does not follow the primary: its {} keys may have data that {primary} ({} keys) \
-             lacks. Save what you need, by connecting to it directly",
+            "{addr} should be a replica, but does not follow the primary: its {} keys may have \
+             data that {primary} ({} keys) lacks. Save what you need, by connecting to it \
+             directly",
             self.keys(addr),
             self.keys(primary)
         );
@@ -144,12 +151,14 @@ impl GroupFacts<'_> {
             text += ". The primary has lost data, and had far fewer keys afterwards";
             choices.reverse();
         }
-        text += ". A synchronization deletes its keys, and a promotion hides the writes that only the primary has";
+        text += ". A synchronization deletes its keys, and a promotion hides the writes that \
+             only the primary has";
         Problem::new(ProblemKind::OnlyCopy, text).with_choices(choices)
     }
 
     fn replica_remedy(&self, addr: &str, verdict: &ReplicaState) -> Option<Remedy> {
-        let (group, addr) = (self.group.id, addr.to_owned());
+        let group = self.group.id;
+        let addr = addr.to_owned();
         Some(match verdict {
             ReplicaState::Silent | ReplicaState::Disconnected if !self.has_failed_long(&addr) => {
                 return None;

@@ -49,8 +49,8 @@ impl GroupFacts<'_> {
         let finding =
             if is_known { self.what_primary_lacks(best) } else { self.unknown_order(best) };
         let text = format!(
-            "{finding}{why}. A promotion of {best} hides the writes that only other servers have. Its \
-             synchronization deletes those that only {best} has"
+            "{finding}{why}. A promotion of {best} hides the writes that only other servers \
+             have. Its synchronization deletes those that only {best} has"
         );
         let mut choices = [self.promotion(best), synchronization(best)];
         if !is_known && !is_clearly_more(self.keys(best), self.keys(addr)) {
@@ -74,12 +74,13 @@ impl GroupFacts<'_> {
                 "kept running"
             };
             return format!(
-                "the primary {addr} has restarted from its append-only file, which may lack the latest \
-                 writes. {best} has {writes}"
+                "the primary {addr} has restarted from its append-only file, which may lack the \
+                 latest writes. {best} has {writes}"
             );
         }
         format!(
-            "the primary {addr} has returned without all its data: it has {} keys, and {best} has {}",
+            "the primary {addr} has returned without all its data: it has {} keys, and {best} \
+             has {}",
             self.keys(addr),
             self.keys(best)
         )
@@ -97,8 +98,8 @@ impl GroupFacts<'_> {
             "Compare some keys that have changed lately"
         };
         format!(
-            "the primary {addr} has restarted, and it is unknown whether it ({} keys) or {best} ({} keys) \
-             has the latest writes. {look}",
+            "the primary {addr} has restarted, and it is unknown whether it ({} keys) or {best} \
+             ({} keys) has the latest writes. {look}",
             self.keys(addr),
             self.keys(best)
         )

@@ -29,22 +29,22 @@ use crate::product::{Refusal, ServerState};
 
 const HOLD_MAX: Duration = Duration::from_millis(500);
 
-/// See the module.
+/// Lets all primaries fork at one moment, for the snapshots of a backup.
 #[derive(Default)]
 pub(super) struct Forks {
     turn: Arc<Mutex<()>>,
     last: RefCell<Option<Hold>>,
     /// Notified when delays have been owed.
     owed: Notify,
-    /// The store has some.
+    /// The store has owed delays.
     is_stored: Cell<bool>,
 }
 
 struct Hold {
     id: String,
-    /// It can only be sent while the slots are held.
+    /// The signal to resume. It can only be sent while the slots are held.
     resume: oneshot::Sender<()>,
-    /// Only arrives after that.
+    /// The moment of the snapshots. It only arrives after `resume` was sent.
     moment: oneshot::Receiver<KeyMoment>,
 }
 
@@ -74,7 +74,8 @@ fn obstacle(addr: &str, state: &ServerState, has_sentinels: bool) -> Option<KeyH
 impl Backups {
     /// INVARIANT D-15.
     pub(in crate::operations::keys) async fn hold(self: &Rc<Self>, id: &str) -> Result<KeyHold> {
-        let (control, layout) = (&self.control, self.layout(id)?);
+        let control = &self.control;
+        let layout = self.layout(id)?;
         let Ok(turn) = Arc::clone(&self.forks.turn).try_lock_owned() else {
             return Ok(KeyHold::Later("another backup begins".to_owned()));
         };
@@ -90,13 +91,15 @@ impl Backups {
         };
         let positions = transfer::positions(&layout.groups, &context).await?;
         check_layout(control, &layout)?;
-        let ((held, is_held), (resume, resumed), (ended, moment)) =
-            (oneshot::channel(), oneshot::channel(), oneshot::channel());
+        let (held, is_held) = oneshot::channel();
+        let (resume, resumed) = oneshot::channel();
+        let (ended, moment) = oneshot::channel();
         self.forks.last.replace(Some(Hold { id: id.to_owned(), resume, moment }));
         let backups = Rc::clone(self);
         // The hold must end although this order has returned, or was dropped.
         control.spawn(async move {
-            let (_turn, begun) = (turn, Instant::now());
+            let _turn = turn;
+            let begun = Instant::now();
             let step = backups.while_held(delays, positions, held, resumed);
             if let Ok(Some(moment)) = backups.control.holding_all(step).await {
                 let held_ms = begun.elapsed().as_millis().try_into().unwrap_or(u64::MAX);
@@ -110,7 +113,8 @@ impl Backups {
 
     /// The delays that have to change. They are stored (INVARIANT D-18).
     async fn delays_of(&self, layout: &KeyLayout) -> Result<Result<Vec<SyncDelay>, KeyHold>> {
-        let (control, servers) = (&self.control, &self.control.servers);
+        let control = &self.control;
+        let servers = &self.control.servers;
         let addrs = Vec::from_iter(layout.groups.iter().map(|group| group.primary.as_str()));
         servers.restore_delays().await;
         let states = try_join_all(addrs.iter().map(|addr| control.examine(addr))).await;
@@ -173,13 +177,15 @@ impl Backups {
 
     /// Restores what this leader or an earlier one has changed, until it is aborted (INVARIANT D-18).
     pub(super) async fn restore_delays(self: Rc<Self>) {
-        let (control, owed) = (&self.control, &self.control.servers.owed_delays);
+        let control = &self.control;
+        let owed = &self.control.servers.owed_delays;
         self.forks.is_stored.set(!owed.borrow().is_empty());
         loop {
             while !owed.borrow().is_empty() {
                 control.servers.restore_delays().await;
-                owed.borrow_mut()
-                    .retain(|addr, _| control.read(|it| it.group_of_server(addr).is_some()));
+                owed.borrow_mut().retain(|addr, _| {
+                    control.read(|product| product.group_of_server(addr).is_some())
+                });
                 if !owed.borrow().is_empty() {
                     sleep(EXPIRY_PERIOD).await;
                 }

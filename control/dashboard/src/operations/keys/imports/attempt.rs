@@ -38,7 +38,7 @@ const SEARCH_PERIOD: Duration = Duration::from_secs(1);
 
 /// Why an attempt has ended.
 enum Ended {
-    /// By an order.
+    /// An order has stopped the attempt.
     Stopped,
     Failed(TransferError),
 }
@@ -69,7 +69,7 @@ impl TransferObserver for Progress {
         let awaited = imports.control.awaited_replicas(self.group, side);
         // Until the end, the sources have all keys.
         let is_finishing = matches!(imports.wishes.borrow().task, Some((Task::Finish { .. }, _)));
-        AwaitedReplicas { in_sync: awaited.in_sync.filter(|_| is_finishing), ..awaited }
+        if is_finishing { awaited } else { AwaitedReplicas { in_sync: None, ..awaited } }
     }
 
     fn waits(&self, reason: Option<String>) {
@@ -79,18 +79,15 @@ impl TransferObserver for Progress {
     }
 
     fn copies(&self, report: CopyReport) {
-        if let Some(imports) = &self.attempt {
-            imports
-                .lags_ms
-                .borrow_mut()
-                .get_mut(self.source)
-                .into_iter()
-                .for_each(|it| *it = report.lag_ms);
+        if let Some(imports) = &self.attempt
+            && let Some(lag_ms) = imports.lags_ms.borrow_mut().get_mut(self.source)
+        {
+            *lag_ms = report.lag_ms;
         }
     }
 }
 
-/// Without an attempt, the import is only checked.
+/// Connects to the sources of an import. Without an attempt, the import is only checked.
 pub(super) async fn connect(
     origins: &Origins,
     targets: &mut ImportTargets,
@@ -122,7 +119,8 @@ pub(super) async fn warnings(
 pub(super) fn unfollowed(feeds: &[(String, ImportFeed)]) -> Option<String> {
     let (addr, _) = feeds.iter().find(|(_, feed)| *feed == ImportFeed::None)?;
     Some(format!(
-        "{addr} has neither PSYNC nor client tracking, so its changes cannot be followed: its writers must stop first"
+        "{addr} has neither PSYNC nor client tracking, so its changes cannot be followed: its \
+         writers must stop first"
     ))
 }
 
@@ -130,8 +128,8 @@ impl Imports {
     pub(crate) async fn run(self: Rc<Self>) {
         let control = &self.control;
         control.spawn(Rc::clone(&self).remove_late_marks());
-        let (mut wishes, is_open) =
-            (self.wishes.subscribe(), || control.read(|it| it.access().is_open()));
+        let mut wishes = self.wishes.subscribe();
+        let is_open = || control.read(|product| product.access().is_open());
         if is_open() && !self.record.borrow().sources.is_empty() {
             // The last leader has ended between two writes.
             let _ = self
@@ -143,7 +141,8 @@ impl Imports {
                 .await;
         }
         let new_delays = || Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
-        let (mut delays, mut causes) = (new_delays(), BTreeSet::new());
+        let mut delays = new_delays();
+        let mut causes = BTreeSet::new();
         loop {
             let turn = self.turn.lock().await;
             if is_open() || self.record.borrow().sources.is_empty() {
@@ -190,13 +189,14 @@ impl Imports {
                 .unwrap_or_else(|| "the import was interrupted".to_owned());
             self.end_task(None, Some(refusal));
             // An order may change the cause.
-            let _ = timeout(delay, wishes.wait_for(|it| it.stops > 0)).await;
+            let _ = timeout(delay, wishes.wait_for(|wishes| wishes.stops > 0)).await;
             drop(turn);
         }
     }
 
     fn note_failure(&self, error: &TransferError, has_begun: bool) {
-        let (mut report, text) = (self.report.borrow_mut(), error.to_string());
+        let mut report = self.report.borrow_mut();
+        let text = error.to_string();
         if report.error.as_ref() != Some(&text) {
             warn!(self.control.log, "an import has to copy all keys again"; "error" => &text);
         }
@@ -231,7 +231,7 @@ struct Attempt<'a> {
     imports: &'a Rc<Imports>,
 
     following_since: Option<Instant>,
-    /// It has deleted the keys of the product.
+    /// The attempt has deleted the keys of the product.
     has_begun: bool,
     failed_key: Option<String>,
 }
@@ -254,14 +254,18 @@ impl Attempt<'_> {
         let mut wishes = self.imports.wishes.subscribe();
         tokio::select! {
             biased;
-            _ = wishes.wait_for(|it| it.stops > 0) => Err(Ended::Stopped),
-            () = checked.primaries.replaced() => Err(DashboardError::Server("a group has got another primary".to_owned()).into()),
+            _ = wishes.wait_for(|wishes| wishes.stops > 0) => Err(Ended::Stopped),
+            () = checked.primaries.replaced() => {
+                let text = "a group has got another primary".to_owned();
+                Err(DashboardError::Server(text).into())
+            }
             result = Box::pin(step) => result.map_err(Ended::Failed),
         }
     }
 
     async fn run(&mut self) -> Result<(), Ended> {
-        let (imports, control) = (self.imports, &self.imports.control);
+        let imports = self.imports;
+        let control = &self.imports.control;
         let checked = &CheckedLayout::of(control).await?;
         let context = checked.primaries.context();
         let mut record = imports.record.borrow().clone();
@@ -281,7 +285,9 @@ impl Attempt<'_> {
             let mut import =
                 connect(&origins, &mut targets, record.allows_eviction, Some(Rc::clone(imports)))
                     .await?;
-            if let Some(risk) = unfollowed(&import.feeds()).filter(|_| !record.allows_unfollowed) {
+            if let Some(risk) = unfollowed(&import.feeds())
+                && !record.allows_unfollowed
+            {
                 return Err(TransferError::Unfit {
                     text: format!("{risk}. Then repeat `import start` with --yes"),
                 });
@@ -321,7 +327,8 @@ impl Attempt<'_> {
 
     /// Stores what the keys come from, if that has changed.
     async fn store_followed(&self, import: &KeyImport) -> Result<(), Ended> {
-        let (followed, record) = (import.followed(), &self.imports.record);
+        let followed = import.followed();
+        let record = &self.imports.record;
         let is_same = |old: &Vec<FollowedSource>| {
             old.len() == followed.len()
                 && old.iter().zip(&followed).all(|(old, new)| old.is_like(new))
@@ -340,7 +347,8 @@ impl Attempt<'_> {
         import: &mut KeyImport,
         given: &[ImportSource],
     ) -> Result<(), Ended> {
-        let (imports, control) = (self.imports, &self.imports.control);
+        let imports = self.imports;
+        let control = &self.imports.control;
         debug_assert_eq!(control.read(Product::access), ClientAccess::Loading, "D-14");
         self.step(checked, import.copy()).await?;
         self.store_followed(import).await?;
@@ -364,7 +372,8 @@ impl Attempt<'_> {
         import: &mut KeyImport,
         given: &[ImportSource],
     ) -> Result<(), Ended> {
-        let (imports, mut searched_at) = (self.imports, Instant::now());
+        let imports = self.imports;
+        let mut searched_at = Instant::now();
         loop {
             let round = async {
                 import.changed().await;
@@ -378,7 +387,7 @@ impl Attempt<'_> {
             self.store_followed(import).await?;
             let task = imports.wishes.borrow().task.as_ref().map(|(task, _)| *task);
             // A given replica may have been promoted while its primary still answers.
-            let is_checked = task.is_some_and(|it| it != Task::Finish { is_forced: true });
+            let is_checked = task.is_some_and(|task| task != Task::Finish { is_forced: true });
             if is_checked || (is_cut && searched_at.elapsed() >= SEARCH_PERIOD) {
                 let search = async {
                     match Origins::find(given, &imports.control.context()).await {
@@ -387,7 +396,7 @@ impl Attempt<'_> {
                                 "a source has restarted, or another server has taken over from it"
                                     .to_owned(),
                         }),
-                        found => Ok(found.ok().and_then(|it| it.doubt)),
+                        found => Ok(found.ok().and_then(|found| found.doubt)),
                     }
                 };
                 let doubt = self.step(checked, search).await?;
@@ -414,9 +423,12 @@ impl Attempt<'_> {
         import: &mut KeyImport,
         task: Task,
     ) -> Result<bool, Ended> {
-        let (imports, control) = (self.imports, &self.imports.control);
-        let progress = |it: &KeyComparison| {
-            imports.count(it.equal + it.equal_in_type + it.evicted + it.changing + it.differing);
+        let imports = self.imports;
+        let control = &self.imports.control;
+        let progress = |comparison: &KeyComparison| {
+            let KeyComparison { equal, equal_in_type, evicted, changing, differing, .. } =
+                comparison;
+            imports.count(equal + equal_in_type + evicted + changing + differing);
         };
         let Task::Finish { is_forced } = task else {
             imports.end_task(Some(self.step(checked, import.verify(progress)).await?), None);

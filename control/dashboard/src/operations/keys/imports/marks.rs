@@ -45,15 +45,17 @@ impl Imports {
         };
         Err(TransferError::Unfit {
             text: format!(
-                "{addr} has keys without the mark of a running import. If the store was restored, and this import has ended since, \
-     `import finish --force` keeps them. {otherwise} `import start --yes` deletes them and copies the sources again"
+                "{addr} has keys without the mark of a running import. If the store was \
+                 restored, and this import has ended since, `import finish --force` keeps them. \
+                 {otherwise} `import start --yes` deletes them and copies the sources again"
             ),
         })
     }
 
     /// Removes the marks that return with an old file, or with a replica that has missed their removal. Runs until it is aborted.
     pub(super) async fn remove_late_marks(self: Rc<Self>) {
-        let (control, mut unmarked) = (&self.control, BTreeSet::new());
+        let control = &self.control;
+        let mut unmarked = BTreeSet::new();
         loop {
             let has_ended = || {
                 self.record.borrow().has_marks && control.read(|product| product.access().is_open())
