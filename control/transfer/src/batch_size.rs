@@ -8,7 +8,7 @@ use std::time::Duration;
 /// The first size.
 const KEYS_AT_FIRST: usize = 16;
 
-/// See the module.
+/// The number of keys for the next MIGRATE: as many as the source can send in the configured time.
 #[derive(Debug)]
 pub(crate) struct BatchSize {
     keys: usize,

@@ -62,8 +62,10 @@ impl BlockingKeys {
     /// The keys that move before all others: database, name and size.
     pub(crate) fn first(&self) -> Vec<(u32, Vec<u8>, u64)> {
         let sizes = self.sizes.borrow();
-        let known = sizes.iter().filter(|_| self.is_searched());
-        known.map(|((database, key), size)| (*database, key.clone(), *size)).collect()
+        if !self.is_searched() {
+            return Vec::new();
+        }
+        sizes.iter().map(|((database, key), size)| (*database, key.clone(), *size)).collect()
     }
 }
 

@@ -76,7 +76,8 @@ pub(crate) async fn move_keys(transfer: &KeyTransfer) -> Result<Transferred, Ser
     let size = BatchSize::new(options.batch_keys_max, options.batch_bytes_max, time);
     let key_limit = KeyLimit::of(&mut target).await?;
     let has_deadlines = ServerVersion::of(&mut source).await?.has_absolute_deadlines();
-    let (waiting, big) = (VecDeque::new(), Vec::new());
+    let waiting = VecDeque::new();
+    let big = Vec::new();
     let mut bulk = Bulk {
         transfer,
         source,
@@ -302,7 +303,9 @@ impl Bulk<'_> {
         let has_arrivals = answer
             .as_error()
             .map_or(answer.as_str() == Some("OK"), |reply| reply.starts_with(OF_TARGET));
-        if let Some(request) = deadlines.correction(self.blocked_for).filter(|_| has_arrivals) {
+        if let Some(request) = deadlines.correction(self.blocked_for)
+            && has_arrivals
+        {
             let mut questions = Questions::new("EVAL");
             questions.push_encoded(&request);
             let replies = self.target.ask_all(&questions).await?;
@@ -318,7 +321,8 @@ impl Bulk<'_> {
                 let refusal = self.source.refused(&[b"MIGRATE"], reply);
                 // A target closes the connection after a value that is too long. The source may read its error first.
                 if reply.starts_with("IOERR") || reply.contains("Protocol error") {
-                    let (source, limit) = (&mut self.source, self.key_limit);
+                    let source = &mut self.source;
+                    let limit = self.key_limit;
                     let found =
                         memory::find_refused_key(self.transfer, source, database, batch, limit)
                             .await;
@@ -342,8 +346,10 @@ impl Bulk<'_> {
 
     async fn deadlines(&mut self, batch: &[Sized]) -> Result<Deadlines, ServerError> {
         let mut questions = Questions::new(Deadlines::COMMAND);
-        for (key, _) in batch.iter().filter(|_| self.has_deadlines) {
-            questions.push(&[Deadlines::COMMAND.as_bytes(), key]);
+        if self.has_deadlines {
+            for (key, _) in batch {
+                questions.push(&[Deadlines::COMMAND.as_bytes(), key]);
+            }
         }
         let mut deadlines = Deadlines::default();
         for ((key, _), reply) in batch.iter().zip(self.source.ask_all(&questions).await?) {

@@ -66,8 +66,9 @@ pub async fn check_clients(
                 && slots.len() < usize::from(transfer.context.placement.key_space().slot_count())
             {
                 let text = format!(
-                    "clients use scripts or functions ({names}), and {source} has all keys so far. With several servers, a \
-                     script only finds the keys in the slot of those that it declares. `keyway admin placement suggest` shows why \
+                    "clients use scripts or functions ({names}), and {source} has all keys so \
+                     far. With several servers, a script only finds the keys in the slot of \
+                     those that it declares. `keyway admin placement suggest` shows why \
                      the verdict is not `ready`, and `placement dismiss` forgets a record. {SCRIPTS_ADVICE}"
                 );
                 return Err(TransferError::Unfit { text });
@@ -79,7 +80,8 @@ pub async fn check_clients(
             let refusal =
                 transfer.copy_refusal().map(|text| format!("{text}, and ")).unwrap_or_default();
             let text = format!(
-                "{refusal}clients use scripts or functions ({names}). {SCRIPTS_RISK}. {SCRIPTS_ADVICE}"
+                "{refusal}clients use scripts or functions ({names}). {SCRIPTS_RISK}. \
+                 {SCRIPTS_ADVICE}"
             );
             return Err(TransferError::Unfit { text });
         }
@@ -126,7 +128,8 @@ pub fn check_scripts(
     let effect = match straying {
         _ if slots == 0 || (slots == routing::SLOTS && targets == 1) => return Ok(()),
         Some(script) => format!(
-            "the script {script} uses undeclared keys of other slots. After the move it would miss them, without an error"
+            "the script {script} uses undeclared keys of other slots. After the move it would \
+             miss them, without an error"
         ),
         None if proxies
             .iter()
@@ -138,7 +141,8 @@ pub fn check_scripts(
         None => return Ok(()),
     };
     Err(format!(
-        "{effect}: run `keyway admin placement suggest --apply` first. If no application needs this any more, add `--allow-broken-scripts`"
+        "{effect}: run `keyway admin placement suggest --apply` first. If no application \
+         needs this any more, add `--allow-broken-scripts`"
     ))
 }
 
@@ -180,14 +184,15 @@ pub(crate) async fn check_databases(
         && let Some(reply) = refusal_of(target, last).await?
     {
         return Err(ServerError::Unfit(format!(
-            "{} has keys in database {last}, but {} answers `SELECT {last}` by `{reply}`: raise its `databases`, or permit \
-             SELECT",
+            "{} has keys in database {last}, but {} answers `SELECT {last}` by `{reply}`: \
+             raise its `databases`, or permit SELECT",
             source.addr(),
             target.addr()
         )));
     }
     // The databases from `low` to `high` may be the first one that the target lacks.
-    let (mut low, mut high) = (1, selectable);
+    let mut low = 1;
+    let mut high = selectable;
     while low < high {
         let middle = low.midpoint(high);
         match refusal_of(target, middle).await? {
@@ -197,8 +202,9 @@ pub(crate) async fn check_databases(
     }
     if low < selectable && refusal_of(source, low).await?.is_none() {
         return Err(ServerError::Unfit(format!(
-            "clients may select database {low}, which {} has, but {} refuses `SELECT {low}`: raise its `databases`, or \
-             permit SELECT. If no client needs it, set `backend_number_databases = {low}` on all proxies",
+            "clients may select database {low}, which {} has, but {} refuses `SELECT {low}`: \
+             raise its `databases`, or permit SELECT. If no client needs it, set \
+             `backend_number_databases = {low}` on all proxies",
             source.addr(),
             target.addr()
         )));
@@ -276,7 +282,8 @@ pub async fn reason_to_turn(transfer: &KeyTransfer) -> Option<String> {
         check_path(transfer, method).await?;
         check_migrate(transfer, method).await
     });
-    let (reason, back) = (reason.await?, transfer.reversed());
+    let reason = reason.await?;
+    let back = transfer.reversed();
     let checked = async {
         check_rest(&back).await?;
         Ok::<_, TransferError>(check_path(&back, method_back(&back).await?).await?)

@@ -78,14 +78,17 @@ async fn move_slot(
     is_async: bool,
 ) -> Result<Transferred, ServerError> {
     let target = &transfer.request.target;
-    let (port, slot, timeout) =
-        (target.port().to_string(), slot.to_string(), TIMEOUT_MS.to_string());
-    let (host, port) = (target.host().as_bytes(), port.as_bytes());
-    let (slot, timeout) = (slot.as_bytes(), timeout.as_bytes());
+    let port = target.port().to_string();
+    let slot = slot.to_string();
+    let timeout = TIMEOUT_MS.to_string();
+    let host = target.host().as_bytes();
+    let port = port.as_bytes();
+    let slot = slot.as_bytes();
+    let timeout = timeout.as_bytes();
     let request: Vec<&[u8]> = if is_async {
-        let (bulks, bytes, keys) = (BULKS_MAX, BYTES_MAX, KEYS_MAX);
-        let limits = [bulks.as_bytes(), bytes.as_bytes()];
-        let [bulks, bytes] = limits;
+        let bulks = BULKS_MAX.as_bytes();
+        let bytes = BYTES_MAX.as_bytes();
+        let keys = KEYS_MAX;
         vec![b"SLOTSMGRTTAGSLOT-ASYNC", host, port, timeout, bulks, bytes, slot, keys.as_bytes()]
     } else {
         vec![b"SLOTSMGRTTAGSLOT", host, port, timeout, slot]

@@ -178,7 +178,8 @@ impl Replicas {
 
     /// Compares the candidates with the INFO of their primary.
     async fn best_state(&self, context: &TransferContext, primary: &str) -> State {
-        let (mut last, mut candidates) = (self.last.take(), self.candidates.borrow().clone());
+        let mut last = self.last.take();
+        let mut candidates = self.candidates.borrow().clone();
         candidates.sort_by_key(|addr| last.as_ref().is_none_or(|last| last.addr() != addr));
         let mut best = State::Excluded;
         for addr in candidates {
@@ -237,7 +238,8 @@ impl ReadReplicas {
             // An address in INFO need not be reachable from here.
             if state == State::Behind || (state == State::Missing && named.is_some()) {
                 return Ok(Some(format!(
-                    "it waits until the replica {addr} has the copy, because clients may read from it: repair or remove it"
+                    "it waits until the replica {addr} has the copy, because clients may read \
+                     from it: repair or remove it"
                 )));
             }
         }
@@ -303,13 +305,15 @@ impl KeyTransfer {
 /// The state of a replica, from its INFO and an earlier one of the primary.
 fn state_of(replica: &str, primary: &str) -> State {
     let field = |name| info_field(replica, name);
-    match field("slave_priority") == Some("0") || field("role") != Some("slave") {
-        true => State::Excluded,
-        false => progress_of(replica, primary),
+    if field("slave_priority") == Some("0") || field("role") != Some("slave") {
+        State::Excluded
+    } else {
+        progress_of(replica, primary)
     }
 }
 
-/// The same, whether it can take over or not.
+/// How far a replica has followed its primary, by the INFO of both. It does not matter here
+/// whether the replica can take over.
 fn progress_of(replica: &str, primary: &str) -> State {
     let offset = |info, name| info_field(info, name).and_then(|text| text.parse::<u64>().ok());
     let field = |name| info_field(replica, name);
@@ -331,7 +335,8 @@ fn reason(primary: &BackendAddr, state: State) -> String {
         return format!("it waits until a replica of {primary} has caught up");
     }
     format!(
-        "it waits for a replica of {primary}: start one, or remove those that are down from their group"
+        "it waits for a replica of {primary}: start one, or remove those that are down from \
+         their group"
     )
 }
 

@@ -92,8 +92,8 @@ const STEADY_ROUNDS: u32 = 5;
 /// Rounds above this time that become longer show that the source changes too fast.
 const LONG_ROUND: Duration = Duration::from_secs(2);
 
-const TOO_FAST: &str = "the source changes faster than the target accepts the changes, so the slots cannot switch: move \
-    fewer slots at once, or wait for less load";
+const TOO_FAST: &str = "the source changes faster than the target accepts the changes, so the \
+    slots cannot switch: move fewer slots at once, or wait for less load";
 
 /// After so many rounds or holds without success, the status has this reason, too.
 const SLOW_ROUNDS_MAX: u32 = 50;
@@ -115,7 +115,7 @@ const SILENT_HOLDS_MAX: u32 = 2;
 /// A database and the name of a key.
 pub(crate) type KeyId = (u32, Vec<u8>);
 
-/// See the module.
+/// Copies slots from one source to its targets, while the source still serves them.
 pub struct SlotCopy {
     follower: Follower,
     /// Afterwards, a hold needs a new proof.
@@ -214,7 +214,10 @@ impl SlotCopy {
 
     /// Applies changes until few are left.
     async fn follow(&mut self) -> Result<(), TransferError> {
-        let (mut steady, mut growing, mut rounds, mut last) = (0, 0, 0, Duration::MAX);
+        let mut steady = 0;
+        let mut growing = 0;
+        let mut rounds = 0;
+        let mut last = Duration::MAX;
         loop {
             let begun = Instant::now();
             self.follower.advance().await?;
@@ -225,7 +228,8 @@ impl SlotCopy {
                 return Ok(());
             }
             growing = if round > LONG_ROUND && round >= last { growing + 1 } else { 0 };
-            (rounds, last) = (rounds + 1, round);
+            rounds += 1;
+            last = round;
             self.waits((growing > 1 || rounds > SLOW_ROUNDS_MAX).then_some(TOO_FAST));
         }
     }
@@ -273,12 +277,15 @@ impl SlotCopy {
 
     /// A replica that follows the source through a proxy receives nothing while that proxy has locked slots.
     fn check_replica(&self) -> Result<(), TransferError> {
-        let silent =
-            self.follower.feed.replica.as_ref().filter(|_| self.silent_holds >= SILENT_HOLDS_MAX);
-        let Some(replica) = silent else { return Ok(()) };
-        self.follower.source.transfer.attempts(|it| it.failed_replicas.insert(replica.clone()));
+        let Some(replica) = &self.follower.feed.replica else { return Ok(()) };
+        if self.silent_holds < SILENT_HOLDS_MAX {
+            return Ok(());
+        }
+        let transfer = &self.follower.source.transfer;
+        transfer.attempts(|attempts| attempts.failed_replicas.insert(replica.clone()));
         Err(failed(format!(
-            "the replica {replica} receives no changes while the slots are locked: the next attempt reads another server"
+            "the replica {replica} receives no changes while the slots are locked: the next \
+             attempt reads another server"
         )))
     }
 

@@ -68,7 +68,11 @@ pub(crate) async fn copy(
         for name in outdated {
             // Fails if a client has deleted it meanwhile.
             target.ask(&[b"FUNCTION", b"DELETE", name.as_bytes()], ANSWER_TIMEOUT).await?;
-            info!(log, "outdated function library deleted"; "library" => name, "target" => %target.addr());
+            info!(
+                log,
+                "outdated function library deleted";
+                "library" => name, "target" => %target.addr()
+            );
         }
         for (name, code) in wanted.difference(&present) {
             target.expect(&[b"FUNCTION", b"LOAD", b"REPLACE", code]).await?;
@@ -91,7 +95,8 @@ async fn check_counts(source: &mut ServerConn, target: &mut ServerConn) -> Resul
         return Ok(());
     }
     Err(ServerError::Unfit(format!(
-        "{} has function libraries that {} lacks, and refuses `FUNCTION LIST`: permit FUNCTION, or copy them yourself",
+        "{} has function libraries that {} lacks, and refuses `FUNCTION LIST`: permit \
+         FUNCTION, or copy them yourself",
         source.addr(),
         target.addr()
     )))

@@ -146,7 +146,7 @@ struct Source {
     excluded: Excluded,
 }
 
-/// See the module.
+/// Copies foreign servers into the groups of a product, and then follows their changes.
 pub struct KeyImport {
     sources: Vec<Source>,
     /// The sources are independent servers, which can have the same key.
@@ -168,9 +168,11 @@ impl KeyImport {
         allows_eviction: bool,
         observer: impl Fn(usize, u16) -> Rc<dyn TransferObserver>,
     ) -> Result<Self, TransferError> {
-        let (mut sources, mut bytes) = (Vec::new(), 0);
+        let mut sources = Vec::new();
+        let mut bytes = 0;
         for (index, origin) in origins.all.iter().enumerate() {
-            let (mut copies, mut first) = (Vec::new(), None);
+            let mut copies = Vec::new();
+            let mut first = None;
             for (group, _) in &targets.0 {
                 let observer = observer(index, group.id);
                 let mut transfer =
@@ -217,20 +219,21 @@ impl KeyImport {
     /// The primaries, and how each is followed.
     #[must_use]
     pub fn feeds(&self) -> Vec<(String, ImportFeed)> {
-        self.sources.iter().map(|it| (it.origin.addr.to_string(), it.feed)).collect()
+        self.sources.iter().map(|source| (source.origin.addr.to_string(), source.feed)).collect()
     }
 
     /// What is left out, and what may harm a source.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        self.sources.iter().flat_map(|it| it.warnings.clone()).collect()
+        self.sources.iter().flat_map(|source| source.warnings.clone()).collect()
     }
 
     /// What the keys of the groups come from.
     #[must_use]
     pub fn followed(&self) -> Vec<FollowedSource> {
         let of_source = |Source { follower, origin, .. }: &Source| {
-            let (history, offset) = follower.position().map(|it| (it.history, it.offset)).unzip();
+            let (history, offset) =
+                follower.position().map(|position| (position.history, position.offset)).unzip();
             FollowedSource { run_id: origin.run_id.clone(), history, offset }
         };
         self.sources.iter().map(of_source).collect()
@@ -318,14 +321,14 @@ impl KeyImport {
     /// Why the changes of some keys are late although all sources answer.
     #[must_use]
     pub fn deferral(&self) -> Option<String> {
-        self.sources.iter().find_map(|it| it.follower.deferral())
+        self.sources.iter().find_map(|source| source.follower.deferral())
     }
 
     /// The key that has ended the import because of its size.
     #[must_use]
     pub fn failed_key(&self) -> Option<String> {
         let (database, name) =
-            self.sources.iter().find_map(|it| it.follower.failed_key.as_ref())?;
+            self.sources.iter().find_map(|source| source.follower.failed_key.as_ref())?;
         Some(format!("{database}:{:.200}", key_text(name)))
     }
 
@@ -335,7 +338,8 @@ impl KeyImport {
     /// A primary does not answer.
     pub async fn keys(&mut self) -> Result<u64, TransferError> {
         let mut keys = 0;
-        for target in self.sources.iter_mut().take(1).flat_map(|it| &mut it.follower.replay.targets)
+        for target in
+            self.sources.iter_mut().take(1).flat_map(|source| &mut source.follower.replay.targets)
         {
             keys += target.conn.key_count().await?;
         }
@@ -343,7 +347,8 @@ impl KeyImport {
     }
 
     async fn round(&mut self) -> Result<Option<String>, TransferError> {
-        let outages = try_join_all(self.sources.iter_mut().map(|it| it.follower.keep_up())).await?;
+        let outages =
+            try_join_all(self.sources.iter_mut().map(|source| source.follower.keep_up())).await?;
         Ok(outages.into_iter().flatten().next())
     }
 
@@ -362,8 +367,8 @@ impl KeyImport {
     /// Whether the given addresses lead to other primaries now. For the time of an outage.
     #[must_use]
     pub fn is_replaced_by(&self, origins: &Origins) -> bool {
-        let own = self.sources.iter().map(|it| (&it.origin.addr, &it.origin.run_id));
-        !own.eq(origins.all.iter().map(|it| (&it.addr, &it.run_id)))
+        let own = self.sources.iter().map(|source| (&source.origin.addr, &source.origin.run_id));
+        !own.eq(origins.all.iter().map(|origin| (&origin.addr, &origin.run_id)))
     }
 }
 
@@ -375,10 +380,12 @@ impl Source {
         excluded: Excluded,
     ) -> Result<Self, ServerError> {
         // Tracking also reports the changes of vector sets that are not replicated.
-        let feed = match origin.has_sync && !follower.source.has_vector_writes() {
-            true => ImportFeed::Replication,
-            false if follower.use_scan().await? => ImportFeed::Tracking,
-            false => ImportFeed::None,
+        let feed = if origin.has_sync && !follower.source.has_vector_writes() {
+            ImportFeed::Replication
+        } else if follower.use_scan().await? {
+            ImportFeed::Tracking
+        } else {
+            ImportFeed::None
         };
         let swaps = CommandCalls::of(&mut follower.source.conn, "swapdb").await?;
         let mut warnings = warnings::warnings(&mut follower.source.conn, feed).await?;
@@ -386,10 +393,10 @@ impl Source {
             target.try_transaction().await?;
         }
         let refusing = follower.replay.targets.iter().find(|target| !target.has_transactions);
-        warnings.extend(refusing.map(|it| {
+        warnings.extend(refusing.map(|target| {
             format!(
                 "{} refuses MULTI, so readers can miss a key of {} while it is replaced",
-                it.conn.addr(),
+                target.conn.addr(),
                 origin.addr
             )
         }));
@@ -409,7 +416,8 @@ impl Source {
     }
 
     async fn watch(&mut self) -> Result<(), ServerError> {
-        let (source, targets) = (&mut self.follower.source, &mut self.follower.replay.targets);
+        let source = &mut self.follower.source;
+        let targets = &mut self.follower.replay.targets;
         source.keep_connected().await?;
         let replication = self.origin.check(&mut source.conn).await?;
         let is_unfollowed = match self.feed {
@@ -434,11 +442,17 @@ async fn check_pair(
     source: &mut ServerConn,
     target: &mut ServerConn,
 ) -> Result<(), ServerError> {
-    let (own, other) = (target.info("server").await?, target.info("replication").await?);
-    let history = source.info("replication").await?;
-    let is_same = |info, text, name| info_field(info, name).is_some_and(|it| Some(it) == text);
-    if is_same(&own, Some(&*origin.run_id), "run_id")
-        || is_same(&other, info_field(&history, "master_replid"), "master_replid")
+    let target_server = target.info("server").await?;
+    let target_replication = target.info("replication").await?;
+    let source_replication = source.info("replication").await?;
+    let is_same =
+        |info, text, name| info_field(info, name).is_some_and(|value| Some(value) == text);
+    if is_same(&target_server, Some(&*origin.run_id), "run_id")
+        || is_same(
+            &target_replication,
+            info_field(&source_replication, "master_replid"),
+            "master_replid",
+        )
     {
         return Err(ServerError::Unfit(format!("{} belongs to the product itself", origin.addr)));
     }
@@ -453,7 +467,8 @@ async fn check_fit(
     allows_eviction: bool,
 ) -> Result<(), ServerError> {
     let info = target.info("memory").await?;
-    let (memory, freed) = (ServerMemory::parse(&info), number(&info, "used_memory_dataset"));
+    let memory = ServerMemory::parse(&info);
+    let freed = number(&info, "used_memory_dataset");
     if memory.evicts && allows_eviction {
         return Ok(());
     }

@@ -143,7 +143,7 @@ impl KeyTransfer {
         Self { is_rollback: true, ..self }
     }
 
-    /// The same transfer with source and target exchanged.
+    /// A clone of this transfer with source and target exchanged.
     #[must_use]
     pub fn reversed(&self) -> Self {
         let mut back = self.clone();

@@ -60,7 +60,9 @@ pub async fn count_keys(
 ) -> Result<Option<u64>, TransferError> {
     let mut conn = context.connect(addr, None).await?;
     let databases = conn.keyspace().await?;
-    let (begun, mut keys, mut seen) = (Instant::now(), 0, 0);
+    let begun = Instant::now();
+    let mut keys = 0;
+    let mut seen = 0;
     for database in &databases {
         conn.select(database.index).await?;
         let mut scan = Scan::new(&context.placement);

@@ -141,11 +141,12 @@ pub(crate) async fn check_fit(
         let (mut source, mut target) = transfer.connect_both().await?;
         let memory = ServerMemory::parse(&target.info("memory").await?);
         let is_cache = memory.evicts && transfer.request.options.allow_eviction;
-        let mut room = memory.room().filter(|_| !is_cache);
+        let mut room = if is_cache { None } else { memory.room() };
         let mut limit = KeyLimit::of(&mut target).await?;
         if transfer.is_copy {
             // Large values are written in pieces. The copy itself checks the length of each piece.
-            (room, limit.bytes) = (room_for_copy(memory), u64::MAX);
+            room = room_for_copy(memory);
+            limit.bytes = u64::MAX;
         }
         let all = ServerMemory::parse(&source.info("memory").await?).used;
         let may_not_fit = room.is_some_and(|room| all > room || transfers.len() > 1);
@@ -164,15 +165,16 @@ pub(crate) async fn check_fit(
 fn too_small(transfer: &KeyTransfer, memory: ServerMemory, needed: u64, room: u64) -> ServerError {
     let effect = if memory.evicts { "evict" } else { "refuse" };
     let text = format!(
-        "the keys do not fit into {}: they need about {}, and it has room for {}. It would {effect} keys: raise its \
-         `maxmemory`, or move fewer slots",
+        "the keys do not fit into {}: they need about {}, and it has room for {}. It would \
+         {effect} keys: raise its `maxmemory`, or move fewer slots",
         transfer.request.target,
         megabytes(needed),
         megabytes(room)
     );
-    ServerError::Unfit(match memory.evicts {
-        true => transfer.notes.obstructed(ObstacleKind::Eviction, text, CACHE_ADVICE),
-        false => text,
+    ServerError::Unfit(if memory.evicts {
+        transfer.notes.obstructed(ObstacleKind::Eviction, text, CACHE_ADVICE)
+    } else {
+        text
     })
 }
 
@@ -205,9 +207,10 @@ pub(crate) fn no_room(transfer: &KeyTransfer, evicts: bool, state: &str) -> Serv
     let text = format!(
         "{target} {state}, so the copy is deleted: raise its `maxmemory`, or move fewer slots"
     );
-    ServerError::Unfit(match evicts {
-        true => transfer.notes.obstructed(ObstacleKind::Eviction, text, RESUME_ADVICE),
-        false => text,
+    ServerError::Unfit(if evicts {
+        transfer.notes.obstructed(ObstacleKind::Eviction, text, RESUME_ADVICE)
+    } else {
+        text
     })
 }
 
@@ -224,9 +227,11 @@ async fn estimate(
     limit: KeyLimit,
     time: Option<Duration>,
 ) -> Result<u64, ServerError> {
-    let (begun, max) = (Instant::now(), transfer.request.options.max_key_bytes);
+    let begun = Instant::now();
+    let max = transfer.request.options.max_key_bytes;
     let databases = source.keyspace().await?;
-    let (mut bytes, mut seen) = (0, 0);
+    let mut bytes = 0;
+    let mut seen = 0;
     for database in databases.iter().map(|database| database.index) {
         source.select(database).await?;
         let mut scan = Scan::new(&transfer.context.placement);
@@ -345,8 +350,8 @@ pub(crate) async fn check_eviction(
     if evicted > 0 {
         transfer.observer.evicted(evicted);
     }
-    let (memory, is_allowed) =
-        (ServerMemory::parse(&info), transfer.request.options.allow_eviction);
+    let memory = ServerMemory::parse(&info);
+    let is_allowed = transfer.request.options.allow_eviction;
     let is_safe = is_allowed || !memory.evicts;
     transfer.notes.unchecked_until.set(is_safe.then(|| Instant::now() + UNCHECKED_TIME));
     if is_allowed {
@@ -358,14 +363,14 @@ pub(crate) async fn check_eviction(
         0 if is_full => "is nearly full and would evict keys".to_owned(),
         0 => return Ok(()),
         _ => {
-            warn!(transfer.context.log, "the target of a migration has evicted keys"; "target" => %addr,
-                "keys" => evicted);
+            warn!(transfer.context.log, "the target of a migration has evicted keys";
+                "target" => %addr, "keys" => evicted);
             format!("has evicted {evicted} keys")
         }
     };
     let text = format!(
-        "{addr} {state}, so no more keys move: raise its `maxmemory`. A cancel only helps if the keys can return to \
-         the source"
+        "{addr} {state}, so no more keys move: raise its `maxmemory`. A cancel only helps if \
+         the keys can return to the source"
     );
     Err(ServerError::Unfit(transfer.notes.obstructed(ObstacleKind::Eviction, text, RESUME_ADVICE)))
 }

@@ -20,7 +20,9 @@ pub(crate) async fn refusal(
     target: &BackendAddr,
     credentials: &Credentials,
 ) -> Result<Option<String>, ServerError> {
-    let (timeout, replaces, copies) = (Duration::from_secs(1), true, false);
+    let timeout = Duration::from_secs(1);
+    let replaces = true;
+    let copies = false;
     let migrate = Migrate { target, credentials, database: 0, timeout, replaces, copies };
     let mut request = migrate.args();
     request.push(format!("keyway:no-such-key:{:016x}", fastrand::u64(..)).into_bytes());
@@ -45,7 +47,8 @@ pub(crate) async fn refusal(
     };
     let addr = source.addr();
     Ok(Some(format!(
-        "{addr} cannot move keys to {target}: {form} is answered by `{reply}`. Redis has it from version \
-         {since} on, this server has version {version}: upgrade it, or replace it by a newer replica"
+        "{addr} cannot move keys to {target}: {form} is answered by `{reply}`. Redis has it \
+         from version {since} on, this server has version {version}: upgrade it, or replace \
+         it by a newer replica"
     )))
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::server::{ANSWER_TIMEOUT, ServerConn, ServerError};
 
-/// See the module.
+/// The names of the modules of a server, and of its search indexes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Modules {

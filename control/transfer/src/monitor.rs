@@ -36,7 +36,8 @@ pub(crate) async fn read(
     time: Duration,
     mut visit: impl FnMut(&MonitorLine<'_>),
 ) {
-    let (deadline, mut bytes) = (Instant::now() + time, 0);
+    let deadline = Instant::now() + time;
+    let mut bytes = 0;
     for _ in 0..LINES_MAX {
         let Ok(Ok(line)) = timeout_at(deadline, conn.read_encoded()).await else { break };
         parse(&line, &mut visit);

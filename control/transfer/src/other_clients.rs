@@ -40,8 +40,8 @@ const MARKER: &str = "keyway-listed";
 const NAMED_MAX: usize = 5;
 
 /// Commands with which tools inspect keys, and servers migrate them.
-const HARMLESS: &str = "dbsize dump exists hlen keys llen memory object pttl randomkey restore restore-asking scan scard \
-    strlen ttl type xinfo xlen zcard";
+const HARMLESS: &str = "dbsize dump exists hlen keys llen memory object pttl randomkey \
+    restore restore-asking scan scard strlen ttl type xinfo xlen zcard";
 
 /// The other clients of some servers.
 #[derive(Debug, Default)]
@@ -142,7 +142,8 @@ impl SeenConns {
                 field("addr=").to_owned()
             };
             let conn = self.by_addr.entry(addr).or_default();
-            (conn.name, conn.library) = (field("name=").to_owned(), field("lib-name=").to_owned());
+            field("name=").clone_into(&mut conn.name);
+            field("lib-name=").clone_into(&mut conn.library);
             conn.is_server = field("flags=").contains(['S', 'M', 'O']);
             if has_commands {
                 conn.note_command(field("cmd="));
@@ -197,7 +198,8 @@ async fn connections(
 ) -> Result<(SeenConns, Option<ClientError>), ServerError> {
     let mut conn = context.connect(server, None).await?;
     // ORDER: each connection that MONITOR shows after the marker is in the first list, or gets its name later.
-    let (monitor, mut seen) = (monitor::begin(server, context).await, SeenConns::default());
+    let monitor = monitor::begin(server, context).await;
+    let mut seen = SeenConns::default();
     seen.read_list(&conn.client_list().await?, false);
     // If the server refuses it, the earlier commands count, too.
     let _ = conn.expect(&[b"PING", MARKER.as_bytes()]).await;
@@ -215,9 +217,9 @@ fn others(
     seen: SeenConns,
     proxies: &[ReadinessReport],
 ) -> impl Iterator<Item = OtherClient> + use<> {
-    let has_unnamed = proxies
-        .iter()
-        .any(|it| it.connection_name.is_empty() || it.unnamed_on.iter().any(|on| on == server));
+    let has_unnamed = proxies.iter().any(|proxy| {
+        proxy.connection_name.is_empty() || proxy.unnamed_on.iter().any(|on| on == server)
+    });
     let token_of =
         |name: &'_ str| Some(name.strip_prefix(PROXY_NAME_PREFIX)?.split_once('@')?.0.to_owned());
     let expected =

@@ -92,7 +92,7 @@ impl SlotPrimaries {
     }
 }
 
-/// See the module.
+/// One change of the placement rules, which moves the keys that get another server.
 pub struct RuleChange<'c> {
     /// The rules before.
     pub old: &'c [PlacementRule],
@@ -116,7 +116,8 @@ impl RuleChange<'_> {
     /// The risk of new joins that move many keys into one slot.
     fn risk_of_gathering(&self, found: &Misplaced) -> Option<String> {
         self.new.iter().find(|rule| rule.is_join() && !self.old.contains(rule))?;
-        let ([_, new], mut counts) = (self.placements(), BTreeMap::<SlotId, u64>::new());
+        let [_, new] = self.placements();
+        let mut counts = BTreeMap::<SlotId, u64>::new();
         for ((.., database), keys) in &found.routes {
             keys.iter()
                 .for_each(|key| *counts.entry(new.of(*database).slot_of(key)).or_default() += 1);
@@ -168,7 +169,8 @@ impl RuleChange<'_> {
             mover.check_sources().await.map(|()| (bytes, found))
         };
         let (bytes, found) = checked.await.map_err(|error: ServerError| error.with_advice())?;
-        (plan.keys, plan.is_estimate) = (found.expected_keys, found.is_partial);
+        plan.keys = found.expected_keys;
+        plan.is_estimate = found.is_partial;
         let bytes = (bytes / found.len().max(1)).saturating_mul(plan.keys);
         plan.wait_ms =
             found.expected_ms + plan.keys / KEYS_PER_MS + bytes / BYTES_PER_MS + UPDATES_MS;
@@ -183,7 +185,9 @@ impl RuleChange<'_> {
         });
         let gathering = self.risk_of_gathering(&found);
         let mut hidden = found.risk_of_hidden();
-        plan.warnings.extend(hidden.take_if(|_| self.repairs_script(proxies)));
+        if hidden.is_some() && self.repairs_script(proxies) {
+            plan.warnings.extend(hidden.take());
+        }
         plan.risk = plan
             .risk
             .into_iter()
@@ -191,10 +195,14 @@ impl RuleChange<'_> {
             .chain(gathering)
             .chain(hidden)
             .reduce(|first, second| format!("{first}; {second}"));
-        if let Some(risk) =
-            plan.risk.as_mut().filter(|_| found.is_partial && found.hidden.is_none())
+        if let Some(risk) = &mut plan.risk
+            && found.is_partial
+            && found.hidden.is_none()
         {
-            risk.push_str("; the plan has not seen all keys, so a confirmation also accepts that stray copies of deleted keys return");
+            risk.push_str(
+                "; the plan has not seen all keys, so a confirmation also accepts \
+                that stray copies of deleted keys return",
+            );
         }
         Ok(plan)
     }
@@ -206,7 +214,8 @@ impl RuleChange<'_> {
     }
 
     fn warnings(&self, proxies: &[ProxyReports]) -> Vec<String> {
-        let ([old, new], usage) = (self.placements(), usage_of(proxies));
+        let [old, new] = self.placements();
+        let usage = usage_of(proxies);
         let splits = all_split(proxies);
         let mut needs =
             usage.links.iter().filter(|link| !splits || link.kind != UseKind::Splittable);
@@ -261,7 +270,9 @@ impl RuleChange<'_> {
             check_versions(&found, proxies)?;
             // The plan may have seen only a part of the keys.
             let is_expected = is_confirmed || self.repairs_script(proxies);
-            if let Some(risk) = found.risk_of_hidden().filter(|_| !is_expected) {
+            if let Some(risk) = found.risk_of_hidden()
+                && !is_expected
+            {
                 return Err(ServerError::Unfit(format!("{risk}. The option --yes accepts this")));
             }
             self.move_keys(found, &mut begun).await
@@ -292,7 +303,11 @@ impl RuleChange<'_> {
             match moved.await {
                 Ok(()) => return Ok(self.new),
                 Err(error) => {
-                    warn!(self.context.log, "a change of the placement rules is undone"; "error" => %error);
+                    warn!(
+                        self.context.log,
+                        "a change of the placement rules is undone";
+                        "error" => %error
+                    );
                 }
             }
             KeyMover::fence(self).await?;
@@ -319,7 +334,8 @@ impl RuleChange<'_> {
 
 fn incomplete(error: &str) -> String {
     format!(
-        "{error}. The change is not complete, and continues by itself when that is possible: see `placement list`"
+        "{error}. The change is not complete, and continues by itself when that is possible: \
+         see `placement list`"
     )
 }
 

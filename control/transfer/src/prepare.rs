@@ -76,7 +76,8 @@ pub(crate) async fn method(
     }
     let advice = match choice {
         MethodChoice::Auto | MethodChoice::Copy | MethodChoice::Migrate => {
-            "It is renamed or disabled there, and keys cannot leave a stock server without it: enable it"
+            "It is renamed or disabled there, and keys cannot leave a stock server without \
+             it: enable it"
         }
         MethodChoice::CodisSync | MethodChoice::CodisAsync => {
             "Only Codis servers have it: choose the method `migrate`"
@@ -128,7 +129,8 @@ pub(crate) async fn check_roles(
     let failed = |text: String| Err(TransferError::Failed { text });
     let source_info = server_info(source_conn).await?;
     let target_info = server_info(target_conn).await?;
-    let (source, target) = (source_conn.addr(), target_conn.addr());
+    let source = source_conn.addr();
+    let target = target_conn.addr();
     let field = |info, name| info_field(info, name).unwrap_or_default();
     let run_id = field(&target_info, "run_id");
     if !run_id.is_empty() && run_id == field(&source_info, "run_id") {
@@ -137,7 +139,8 @@ pub(crate) async fn check_roles(
     for (addr, info, what) in [(target, &target_info, "target"), (source, &source_info, "source")] {
         // Roles change during a promotion.
         if field(info, "role") == "slave" {
-            let (host, port) = (field(info, "master_host"), field(info, "master_port"));
+            let host = field(info, "master_host");
+            let port = field(info, "master_port");
             return failed(format!(
                 "the {what} {addr} is a replica of {host}:{port}: name the primary"
             ));
@@ -162,7 +165,8 @@ pub async fn check_servers(transfer: &KeyTransfer) -> Result<Method, TransferErr
     let TransferRequest { source, target, .. } = &transfer.request;
     let (mut source_conn, mut target_conn) = transfer.connect_both().await?;
     check_roles(&mut source_conn, &mut target_conn).await?;
-    let (choice, credentials) = (key_methods(transfer)?, (transfer.context.credentials_of)(target));
+    let choice = key_methods(transfer)?;
+    let credentials = (transfer.context.credentials_of)(target);
     let found = checked_method(&mut source_conn, choice, target, &credentials).await?;
     transfer.check_durable(found)?;
     // Both servers need the commands of Codis.
@@ -170,8 +174,9 @@ pub async fn check_servers(transfer: &KeyTransfer) -> Result<Method, TransferErr
         let refusal =
             transfer.copy_refusal().map(|text| format!("{text}, and ")).unwrap_or_default();
         let text = format!(
-            "{refusal}{source} is a Codis server and {target} is not: choose the method `migrate` for this \
-             migration, and set `migration_method = \"migrate\"` on all proxies"
+            "{refusal}{source} is a Codis server and {target} is not: choose the method \
+             `migrate` for this migration, and set `migration_method = \"migrate\"` on all \
+             proxies"
         );
         return Err(TransferError::Unfit { text });
     }

@@ -56,7 +56,7 @@ impl TransferLimits {
     }
 }
 
-/// See the module.
+/// Limits the keys and the bytes that transfers move per second.
 #[derive(Debug)]
 pub(crate) struct RateLimiter {
     keys_per_second: u64,

@@ -61,7 +61,7 @@ impl TransferContext {
         Ok(conn)
     }
 
-    /// The same for a connection that nobody has to find.
+    /// Like [`Self::connect`], for a connection that no later attempt has to find and close.
     pub(crate) async fn connect_unfenced(
         &self,
         addr: &BackendAddr,

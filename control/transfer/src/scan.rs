@@ -78,7 +78,7 @@ impl Scan {
         Ok(keys)
     }
 
-    /// The same without trial keys.
+    /// The next keys of the scan, without trial keys.
     pub(crate) async fn next_keys(
         &mut self,
         conn: &mut ServerConn,
@@ -104,7 +104,8 @@ impl Scan {
 
 /// Estimates a sum over all keys of some databases from its value after `seen` keys.
 pub(crate) fn extrapolate(sum: u64, seen: u64, databases: &[Database]) -> u64 {
-    let (all, seen) = (databases.iter().map(|database| database.keys).sum::<u64>(), seen.max(1));
+    let all = databases.iter().map(|database| database.keys).sum::<u64>();
+    let seen = seen.max(1);
     u64::try_from(u128::from(sum) * u128::from(all.max(seen)) / u128::from(seen))
         .unwrap_or(u64::MAX)
 }

@@ -64,9 +64,10 @@ pub(crate) enum ServerError {
 }
 
 /// Where the password of a server belongs.
-const PASSWORD_ADVICE: &str = "correct the password or the user. Keyway logs in with `server_password` (without `serve`: `product_auth`) and `product_user`. \
-    A proxy can also have the server in `servers`, as `redis://USER:PASSWORD@HOST:PORT`; such a password is for this \
-    server only. Change the settings of all proxies, and restart them";
+const PASSWORD_ADVICE: &str = "correct the password or the user. Keyway logs in with \
+    `server_password` (without `serve`: `product_auth`) and `product_user`. A proxy can also \
+    have the server in `servers`, as `redis://USER:PASSWORD@HOST:PORT`; such a password is \
+    for this server only. Change the settings of all proxies, and restart them";
 
 impl ServerError {
     /// Whether the server or the network has a fault that may end by itself.
@@ -89,7 +90,8 @@ impl ServerError {
             }
             Self::Unreachable { .. } => "start this server, or check its address and the network",
             Self::Lost { .. } => {
-                "check whether this server is overloaded, then try again. A server with TLS needs `rediss://`"
+                "check whether this server is overloaded, then try again. A server with TLS \
+                 needs `rediss://`"
             }
             Self::Odd { .. } => "check whether this is a Redis or Valkey server",
             Self::Refused { reply, .. } => {
@@ -112,7 +114,7 @@ impl ServerError {
     }
 }
 
-/// See the module.
+/// A connection to one Redis server, for the requests of a transfer.
 pub(crate) struct ServerConn {
     addr: BackendAddr,
     client: RedisClient,
@@ -167,7 +169,8 @@ impl ServerConn {
 
     /// The error for an error reply.
     pub(crate) fn refused(&self, request: &[&[u8]], reply: &str) -> ServerError {
-        let (addr, reply) = (self.addr.clone(), reply.to_owned());
+        let addr = self.addr.clone();
+        let reply = reply.to_owned();
         ServerError::Refused { addr, command: command_name(request), reply }
     }
 
@@ -315,7 +318,7 @@ impl ServerConn {
         self.fence_if(|other| other == name).await
     }
 
-    /// The same for all other connections whose name matches.
+    /// Like [`Self::fence`], for all other connections whose name `matches` accepts.
     pub(crate) async fn fence_if(
         &mut self,
         matches: impl Fn(&str) -> bool,
@@ -365,7 +368,7 @@ impl Questions {
         self.count += 1;
     }
 
-    /// The same requests between MULTI and EXEC.
+    /// A copy of these requests, enclosed in MULTI and EXEC.
     pub(crate) fn in_transaction(&self) -> Self {
         let mut all = Self::new(self.command);
         all.push(&[b"MULTI"]);

@@ -135,7 +135,8 @@ async fn risk(
     let searched = timeout(time, compare_all(transfer, slots, &mut compared)).await;
     let is_complete = searched.ok().transpose()?.is_some();
     let Compared { all, missing, different } = compared;
-    let (source, target) = (&transfer.request.source, &transfer.request.target);
+    let source = &transfer.request.source;
+    let target = &transfer.request.target;
     let count = |keys| KeyCount { keys, is_complete };
     Ok((missing + different > 0).then(|| {
         format!(
@@ -160,9 +161,10 @@ async fn compare_all(
         let mut scan = Scan::new(&transfer.context.placement);
         while !scan.is_over() {
             let keys = scan.next_of(&mut target, slots).await?;
-            let found = match has_database {
-                true => compare::counterparts(&mut target, &mut source, &keys).await?,
-                false => keys.iter().map(|key| (key.as_slice(), Counterpart::Missing)).collect(),
+            let found = if has_database {
+                compare::counterparts(&mut target, &mut source, &keys).await?
+            } else {
+                keys.iter().map(|key| (key.as_slice(), Counterpart::Missing)).collect()
             };
             for one in found {
                 compared.all += 1;
@@ -221,13 +223,15 @@ pub async fn is_clean(transfer: &KeyTransfer, slots: &SlotSet) -> Result<bool, T
     if request.options.stray == StrayKeys::Refuse {
         return Err(refusal(transfer, &found));
     }
-    warn!(context.log, "the target keeps stray keys; where the source has the same key, the source's \
-        replaces it"; "target" => %request.target, "slots" => %slots, "first" => key_text(first));
+    warn!(context.log,
+        "the target keeps stray keys; where the source has the same key, the source's replaces it";
+        "target" => %request.target, "slots" => %slots, "first" => key_text(first));
     Ok(false)
 }
 
 fn refusal(transfer: &KeyTransfer, found: &Found) -> TransferError {
-    let (source, target) = (&transfer.request.source, &transfer.request.target);
+    let source = &transfer.request.source;
+    let target = &transfer.request.target;
     let name = |key: &Vec<u8>| format!("`{}`", short_name(key));
     let names: Vec<String> = found.keys.iter().take(NAMED_MAX).map(name).collect();
     let more = if found.keys.len() > NAMED_MAX { " and more" } else { "" };
@@ -236,23 +240,25 @@ fn refusal(transfer: &KeyTransfer, found: &Found) -> TransferError {
         Some(key) => format!("{} was not found on {source} with the same value", name(key)),
         None => format!("Not all of them could be compared with {source} in time"),
     };
-    let (kind, end, advice) = match found.is_complete {
-        true => (
+    let (kind, end, advice) = if found.is_complete {
+        (
             ObstacleKind::StrayCopies,
             format!("{source} has all of them with the same values"),
             format!(": {for_copies}"),
-        ),
-        false => (
+        )
+    } else {
+        (
             ObstacleKind::StrayKeys,
             format!(
-                "{doubt}, so these may be the only copies. A script may have written them, or the slots may be assigned \
-                 to the wrong server: look at them first"
+                "{doubt}, so these may be the only copies. A script may have written them, or \
+                 the slots may be assigned to the wrong server: look at them first"
             ),
             format!(". {for_others}"),
-        ),
+        )
     };
     let text = format!(
-        "{target} has keys of slots that it does not serve: {}{more}. Clients would find them after the move. {end}",
+        "{target} has keys of slots that it does not serve: {}{more}. Clients would find them \
+         after the move. {end}",
         names.join(", ")
     );
     TransferError::Unfit { text: transfer.notes.obstructed(kind, text, &advice) }
@@ -280,9 +286,10 @@ async fn find(
             let Some(first) = keys.first() else { continue };
             found.keys.extend(keys.iter().take(NAMED_MAX + 1 - found.keys.len()).cloned());
             let is_refused = transfer.request.options.stray == StrayKeys::Refuse;
-            let without_copy = match is_refused && source.select(database).await.is_ok() {
-                true => compare::first_without_copy(&mut target, &mut source, &keys).await?,
-                false => Some(first.as_slice()),
+            let without_copy = if is_refused && source.select(database).await.is_ok() {
+                compare::first_without_copy(&mut target, &mut source, &keys).await?
+            } else {
+                Some(first.as_slice())
             };
             if let Some(key) = without_copy {
                 found.without_copy = Some(key.to_vec());
@@ -302,7 +309,8 @@ async fn delete(
     slots: &SlotSet,
     allows_loss: bool,
 ) -> Result<(), ServerError> {
-    let (placement, mut deleted) = (&transfer.context.placement, 0);
+    let placement = &transfer.context.placement;
+    let mut deleted = 0;
     let source_addr = &transfer.request.source;
     let mut source = if allows_loss { None } else { Some(transfer.connect(source_addr).await?) };
     for database in conn.databases().await? {
@@ -317,8 +325,9 @@ async fn delete(
                 source.select(database).await?;
                 if let Some(key) = compare::first_without_copy(conn, source, &keys).await? {
                     return Err(ServerError::Unfit(format!(
-                        "{} may have the only copy of `{}`: it was not found on {source_addr} with the same value. Its \
-                         deletion needs a new request with a confirmation",
+                        "{} may have the only copy of `{}`: it was not found on {source_addr} \
+                         with the same value. Its deletion needs a new request with a \
+                         confirmation",
                         conn.addr(),
                         short_name(key)
                     )));
@@ -330,8 +339,8 @@ async fn delete(
         }
     }
     if deleted > 0 {
-        info!(transfer.context.log, "stray keys are deleted on the target"; "target" => %conn.addr(),
-            "slots" => %slots, "keys" => deleted);
+        info!(transfer.context.log, "stray keys are deleted on the target";
+            "target" => %conn.addr(), "slots" => %slots, "keys" => deleted);
     }
     Ok(())
 }

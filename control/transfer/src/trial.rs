@@ -30,8 +30,9 @@ const EXPIRY_MS: &[u8] = b"30000";
 /// How long the source waits for the target in the last attempt.
 const MIGRATE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The same for the attempts before it. Another proxy may begin a trial or a migration in the opposite direction at the
-/// same moment. Then both servers are blocked for this time.
+/// How long the source waits for the target in the attempts before the last. Another proxy may
+/// begin a trial or a migration in the opposite direction at the same moment. Then both servers
+/// are blocked for this time.
 const SHORT_TIMEOUTS: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(200)];
 
 /// The longest pause between two attempts, in milliseconds.
@@ -103,7 +104,8 @@ async fn migrate(
     // A target that hangs would block the source.
     target.expect(&[b"PING"]).await?;
     let database = select_database(source, target).await?;
-    let (replaces, copies) = (true, false);
+    let replaces = true;
+    let copies = false;
     let to = target.addr();
     let head = Migrate { target: to, credentials, database, timeout, replaces, copies }.args();
     let request: Vec<&[u8]> = head.iter().map(Vec::as_slice).chain([key]).collect();
@@ -117,8 +119,9 @@ async fn migrate(
     }
     if deleted == Value::Integer(0) {
         return Err(ServerError::Unfit(format!(
-            "a trial key that {0} has sent to {1} has not arrived there. For {0}, this address may be that of another \
-             server: use an address that is the same on all machines",
+            "a trial key that {0} has sent to {1} has not arrived there. For {0}, this \
+             address may be that of another server: use an address that is the same on all \
+             machines",
             source.addr(),
             target.addr()
         )));
@@ -162,8 +165,8 @@ async fn with_key(
     let [written, answer] = ask_and_delete(source, command, [script, request], key).await?;
     let Some(reply) = written.as_error() else { return Ok(answer) };
     Err(ServerError::Unfit(format!(
-        "{} is full, so it needs a script to write a trial key, but `EVAL` is answered by `{reply}`: permit EVAL, or \
-         raise its `maxmemory` a little",
+        "{} is full, so it needs a script to write a trial key, but `EVAL` is answered by \
+         `{reply}`: permit EVAL, or raise its `maxmemory` a little",
         source.addr()
     )))
 }
@@ -208,17 +211,20 @@ async fn check_permissions(source: &mut ServerConn, key: &[u8]) -> Result<(), Se
 /// The error for a trial key that the target did not get.
 fn explained(error: ServerError, source: &ServerConn, target: &ServerConn) -> ServerError {
     let ServerError::Refused { command, reply, .. } = &error else { return error };
-    let (source, target) = (source.addr(), target.addr());
+    let source = source.addr();
+    let target = target.addr();
     if reply.contains("DUMP payload") {
         return ServerError::Unfit(format!(
-            "{target} cannot read the keys of {source}: `{command}` is answered by `{reply}`. Redis and Valkey read the \
-             keys of their own older versions: upgrade the target, or use a target of the same kind"
+            "{target} cannot read the keys of {source}: `{command}` is answered by `{reply}`. \
+             Redis and Valkey read the keys of their own older versions: upgrade the target, \
+             or use a target of the same kind"
         ));
     }
     if reply.starts_with("IOERR") {
         return ServerError::Unfit(format!(
-            "{source} cannot reach {target}: `{command}` of a trial key is answered by `{reply}`. The source connects to \
-             this address itself: check the name, the network and the firewall between both servers. If the target has \
+            "{source} cannot reach {target}: `{command}` of a trial key is answered by \
+             `{reply}`. The source connects to this address itself: check the name, the \
+             network and the firewall between both servers. If the target has \
              TLS, the source needs `tls-cluster yes`"
         ));
     }

@@ -51,11 +51,12 @@ impl KeyMeter {
     async fn read(&self, addr: &BackendAddr, tally: &RefCell<Tally>) -> Result<(), ServerError> {
         let mut conn = self.context.connect_unfenced(addr).await?;
         let databases = conn.keyspace().await?;
-        tally.borrow_mut().restart(databases.iter().map(|it| it.keys).fold(0, u64::saturating_add));
-        let mut scans =
-            Vec::from_iter(databases.iter().map(|it| (it, Scan::new(&self.context.placement))));
-        let small_below =
-            databases.iter().map(|it| it.keys).max().unwrap_or(0).min(SMALL_DATABASE_KEYS);
+        let key_counts = || databases.iter().map(|database| database.keys);
+        tally.borrow_mut().restart(key_counts().fold(0, u64::saturating_add));
+        let mut scans = Vec::from_iter(
+            databases.iter().map(|database| (database, Scan::new(&self.context.placement))),
+        );
+        let small_below = key_counts().max().unwrap_or(0).min(SMALL_DATABASE_KEYS);
         let mut rate = RateLimiter::new(self.keys_per_second, 0);
         // All databases advance together, so that an estimate has its share of each.
         while let Some((database, scan)) = scans
@@ -96,15 +97,18 @@ async fn add(
     let answers = conn.ask_all(&questions).await?;
     let mut tally = tally.borrow_mut();
     for (key, answers) in keys.iter().zip(answers.chunks(COMMANDS.len())) {
-        if let Some((command, reply)) =
-            COMMANDS.iter().zip(answers).find_map(|(command, it)| Some((command, it.as_error()?)))
+        if let Some((command, reply)) = COMMANDS
+            .iter()
+            .zip(answers)
+            .find_map(|(command, answer)| Some((command, answer.as_error()?)))
         {
             return Err(conn.refused(&[command], reply));
         }
         // Otherwise it has been deleted meanwhile.
         if let [Value::Integer(bytes @ 0..), kind, Value::Integer(ttl @ -1..)] = answers {
-            let (database, bytes, ttl_ms) =
-                (conn.database(), bytes.unsigned_abs(), u64::try_from(*ttl).ok());
+            let database = conn.database();
+            let bytes = bytes.unsigned_abs();
+            let ttl_ms = u64::try_from(*ttl).ok();
             let facts = LargeKey { database, bytes, ttl_ms, ..LargeKey::default() };
             tally.add(key, kind.as_str().unwrap_or_default(), &facts, is_small);
         }

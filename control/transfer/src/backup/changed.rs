@@ -28,22 +28,24 @@ pub(super) fn check_replayable(
     // The patterns of SORT name further keys.
     let is_pattern = |at| {
         (args.is_word(at, "by") || args.is_word(at, "get"))
-            && args.get(at + 1).is_some_and(|it| it.contains(&b'*'))
+            && args.get(at + 1).is_some_and(|pattern| pattern.contains(&b'*'))
     };
     let is_opaque = |change: &Change<'_>| {
         change.keys.is_empty() || (change.command == "sort" && (2..args.len()).any(is_pattern))
     };
-    let is_refused = match args.is_word(0, "function") {
-        true => args.is_word(1, "restore"),
-        false => described_by_table(0, b"", args, &forms(version))
-            .is_some_and(|all| all.iter().any(is_opaque)),
+    let is_refused = if args.is_word(0, "function") {
+        args.is_word(1, "restore")
+    } else {
+        described_by_table(0, b"", args, &forms(version))
+            .is_some_and(|all| all.iter().any(is_opaque))
     };
-    match is_refused {
-        true => Err(failed(format!(
+    if is_refused {
+        Err(failed(format!(
             "{addr} has executed `{}` during the backup, in a form that a load could not repeat",
             key_text(args.get(0).unwrap_or_default()).to_uppercase()
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 
@@ -65,7 +67,7 @@ impl Libraries {
         let line = code.split(|byte| *byte == b'\n').next().unwrap_or_default();
         let name = line.split(u8::is_ascii_whitespace).find_map(|word| {
             word.split_at_checked(b"name=".len())
-                .filter(|(it, _)| it.eq_ignore_ascii_case(b"name="))
+                .filter(|(prefix, _)| prefix.eq_ignore_ascii_case(b"name="))
         });
         let name = name.map_or(line, |(_, name)| name).iter().filter(|byte| !b"'\"".contains(byte));
         let name = Vec::from_iter(name.copied());
@@ -96,7 +98,8 @@ pub(super) struct Stage {
     pub(super) target: usize,
 }
 
-/// See the module. A name has one number in all databases, because MOVE keeps it.
+/// The keys that the changes of a group concern. A name has one number in all databases,
+/// because MOVE keeps it.
 #[derive(Default)]
 pub(super) struct ChangedKeys {
     /// The number of each name, and its databases.
@@ -114,7 +117,9 @@ impl ChangedKeys {
         for (database, name) in keys {
             let next = self.parents.len();
             let (number, databases) = self.names.entry(name).or_insert((next, Vec::new()));
-            databases.extend(Some(database).filter(|it| !databases.contains(it)));
+            if !databases.contains(&database) {
+                databases.push(database);
+            }
             let number = *number;
             self.parents.extend((number == next).then_some(number));
             let family = self.family(number);
@@ -125,10 +130,14 @@ impl ChangedKeys {
     }
 
     fn family(&mut self, mut number: usize) -> usize {
-        while let Some(parent) = self.parents.get(number).copied().filter(|it| *it != number) {
+        while let Some(&parent) = self.parents.get(number)
+            && parent != number
+        {
             // This keeps the chains short.
             let above = self.parents.get(parent).copied().unwrap_or(parent);
-            self.parents.get_mut(number).into_iter().for_each(|it| *it = above);
+            if let Some(link) = self.parents.get_mut(number) {
+                *link = above;
+            }
             number = above;
         }
         number
@@ -152,10 +161,9 @@ impl ChangedKeys {
 
     /// All keys that have a stage.
     pub(super) fn staged(&self) -> impl Iterator<Item = (u32, &[u8], Stage)> {
-        let keys = self
-            .names
-            .iter()
-            .flat_map(|(name, (_, all))| all.iter().map(move |it| (*it, name.as_slice())));
+        let keys = self.names.iter().flat_map(|(name, (_, all))| {
+            all.iter().map(move |database| (*database, name.as_slice()))
+        });
         keys.filter_map(|(database, name)| Some((database, name, self.stage_of(database, name)?)))
     }
 

@@ -38,7 +38,8 @@ impl KeyFiles {
     /// # Errors
     /// A file is damaged.
     pub async fn check(&self) -> Result<(u64, Remarks), TransferError> {
-        let (mut counter, mut remarks) = (KeyCounter::default(), self.remarks_on_changes()?);
+        let mut counter = KeyCounter::default();
+        let mut remarks = self.remarks_on_changes()?;
         for part in &self.parts {
             let mut file = SnapshotFile::open(part)?;
             counter.part = Some(part);
@@ -58,9 +59,10 @@ impl KeyFiles {
     /// A backup of 0.3.0 does not tell whether they are leftovers of a move.
     pub(super) fn remark_on_strays(&self, strays: &NamedKeys, remarks: &mut Remarks) {
         if strays.count > 0 {
-            let is_known = self.manifest.as_ref().is_some_and(|it| it.facts.is_some());
+            let is_known = self.manifest.as_ref().is_some_and(|manifest| manifest.facts.is_some());
             let text = format!(
-                "keys are left out because their group did not have their slots, as after a script that has not declared them: {strays}"
+                "keys are left out because their group did not have their slots, as after a \
+                 script that has not declared them: {strays}"
             );
             remarks.add(if is_known { Weight::Loss } else { Weight::Warning }, text);
         }
@@ -68,14 +70,17 @@ impl KeyFiles {
 
     /// Reads the recorded changes. Those of 0.3.0 were not checked when they were saved, and most of them load exactly.
     pub(super) fn remarks_on_changes(&self) -> Result<Remarks, TransferError> {
-        let (mut untested, mut remarks) = (NamedKeys::default(), Remarks::default());
+        let mut untested = NamedKeys::default();
+        let mut remarks = Remarks::default();
         for (path, saved) in self.parts.iter().filter_map(|part| part.changes.as_ref()) {
             add_untested(&mut ChangeFile::open(path, Some(saved))?, &mut untested, |_| Ok(()))?;
         }
         if untested.count > 0 {
-            let has_failed = self.manifest.as_ref().is_some_and(|it| it.untested.count > 0);
+            let has_failed =
+                self.manifest.as_ref().is_some_and(|manifest| manifest.untested.count > 0);
             let text = format!(
-                "some keys may be wrong, because the backup has recorded changes of untested forms: {untested}"
+                "some keys may be wrong, because the backup has recorded changes of untested \
+                 forms: {untested}"
             );
             remarks.add(if has_failed { Weight::Loss } else { Weight::Warning }, text);
         }

@@ -82,15 +82,18 @@ impl KeyFiles {
             ));
         }
         if !directory.join(MANIFEST_NAME).exists() {
-            let inside = directory.read_dir().into_iter().flatten().flatten().map(|it| it.path());
-            return Err(match inside.filter(|it| it.join(MANIFEST_NAME).exists()).max() {
+            let inside =
+                directory.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+            return Err(match inside.filter(|child| child.join(MANIFEST_NAME).exists()).max() {
                 Some(last) => format!(
                     "`{}` has several backups: choose one, such as `{}`",
                     directory.display(),
                     last.display()
                 ),
                 None => format!(
-                    "`{}` has no `{MANIFEST_NAME}`: it is no backup, or an interrupted one. To load RDB files, name them. For an append-only directory, start a server with it and import that",
+                    "`{}` has no `{MANIFEST_NAME}`: it is no backup, or an interrupted one. \
+                     To load RDB files, name them. For an append-only directory, start a \
+                     server with it and import that",
                     directory.display()
                 ),
             });
@@ -101,7 +104,11 @@ impl KeyFiles {
             snapshot: (directory.join(&group.snapshot.name), Some(group.snapshot.clone())),
             changes: Some((directory.join(&group.changes.name), group.changes.clone())),
             owned: Some(Rc::new((placement.clone(), group.slots.clone()))),
-            leftovers: manifest.facts.as_ref().map(|it| it.leftovers.clone()).unwrap_or_default(),
+            leftovers: manifest
+                .facts
+                .as_ref()
+                .map(|facts| facts.leftovers.clone())
+                .unwrap_or_default(),
         });
         Ok(Self { parts: parts.collect(), manifest: Some(manifest) })
     }
@@ -120,17 +127,17 @@ impl CheckedFile {
     fn open(path: &Path, expected: Option<&SavedFile>) -> Result<Self, TransferError> {
         let error = |text: &dyn Display| unfit(format!("`{}`: {text}", path.display()));
         // Opening a pipe would block, and it could not be read twice.
-        let found = path.metadata().map_err(|it| error(&it))?;
+        let found = path.metadata().map_err(|cause| error(&cause))?;
         if !found.is_file() {
             return Err(error(&"it is not a regular file"));
         }
         if let Some(saved) = expected.filter(|saved| saved.bytes != found.len()) {
             return Err(error(&format!("it has {} bytes instead of {}", found.len(), saved.bytes)));
         }
-        let (mut file, checksum) =
-            (BufReader::new(File::open(path).map_err(|it| error(&it))?), Checksum::default());
-        let is_packed =
-            expected.is_none() && file.fill_buf().map_err(|it| error(&it))?.starts_with(GZIP_START);
+        let mut file = BufReader::new(File::open(path).map_err(|cause| error(&cause))?);
+        let checksum = Checksum::default();
+        let is_packed = expected.is_none()
+            && file.fill_buf().map_err(|cause| error(&cause))?.starts_with(GZIP_START);
         let file: Box<dyn Read> =
             if is_packed { Box::new(MultiGzDecoder::new(file)) } else { Box::new(file) };
         Ok(Self { file, path: path.to_owned(), expected: expected.cloned(), checksum, bytes: 0 })
@@ -142,16 +149,14 @@ impl CheckedFile {
         let len = (&mut self.file)
             .take(READ_BYTES)
             .read_to_end(buffer)
-            .map_err(|it| self.error(self.bytes, &it))?;
+            .map_err(|cause| self.error(self.bytes, &cause))?;
         self.checksum.add(buffer.get(start..).unwrap_or_default());
         self.bytes += len as u64;
         let is_wrong = |saved: &SavedFile| saved.crc64 != format!("{:016x}", self.checksum.value());
-        match len == 0 && self.expected.as_ref().is_some_and(is_wrong) {
-            true => {
-                Err(self
-                    .error(self.bytes, &"it is damaged: its checksum is not that of the manifest"))
-            }
-            false => Ok(len > 0),
+        if len == 0 && self.expected.as_ref().is_some_and(is_wrong) {
+            Err(self.error(self.bytes, &"it is damaged: its checksum is not that of the manifest"))
+        } else {
+            Ok(len > 0)
         }
     }
 
@@ -224,19 +229,22 @@ impl SnapshotFile {
 
     /// Adds what a load leaves out. Call it at the end.
     pub(super) fn remark(&self, remarks: &mut Remarks) {
-        let (extras, path) = (self.reader.extras(), &self.file.path);
+        let extras = self.reader.extras();
+        let path = &self.file.path;
         let mut add =
             |weight, text: &str| remarks.add(weight, format!("`{}` {text}", path.display()));
         if extras.is_aof_base {
             add(
                 Weight::Refusal,
-                "is only the base of an append-only directory, and lacks all later writes: start a server with that directory, and import it",
+                "is only the base of an append-only directory, and lacks all later writes: \
+                 start a server with that directory, and import it",
             );
         }
         if extras.has_module_data {
             add(
                 Weight::Warning,
-                "has data of modules that belongs to no key and is not loaded, such as search indexes: create these again",
+                "has data of modules that belongs to no key and is not loaded, such as search \
+                 indexes: create these again",
             );
         }
         if extras.keys_with_metadata > 0 {
@@ -251,7 +259,8 @@ impl SnapshotFile {
         if extras.has_slot_import {
             add(
                 Weight::Warning,
-                "was saved while its node received slots, whose keys may be incomplete or outdated: load the files of the other nodes afterwards, with `--replace`",
+                "was saved while its node received slots, whose keys may be incomplete or \
+                 outdated: load the files of the other nodes afterwards, with `--replace`",
             );
         }
         match extras.trailer {
@@ -267,7 +276,7 @@ impl SnapshotFile {
             None => {}
         }
         let changes = path.with_extension("changes").metadata();
-        if self.file.expected.is_none() && changes.is_ok_and(|it| it.len() > 0) {
+        if self.file.expected.is_none() && changes.is_ok_and(|metadata| metadata.len() > 0) {
             add(
                 Weight::Warning,
                 "lacks the recorded changes of its backup: name the directory to load these, too",
@@ -306,13 +315,14 @@ impl ChangeFile {
     /// The next request that may change keys or functions.
     pub(super) fn next(&mut self) -> Result<Option<Change<'_>>, TransferError> {
         let start = loop {
-            let (start, rest) = (self.used, self.buffer.get(self.used..).unwrap_or_default());
+            let start = self.used;
+            let rest = self.buffer.get(self.used..).unwrap_or_default();
             match self.framer.next(rest, &mut self.spans) {
                 Ok(Framed::Request { len }) => {
                     let args = Args::new(rest, &self.spans);
                     self.used += len;
                     if args.is_word(0, "select") {
-                        let database = number(&args, 1).and_then(|it| it.try_into().ok());
+                        let database = number(&args, 1).and_then(|index| index.try_into().ok());
                         self.database =
                             database.ok_or_else(|| self.error(&"it selects no database"))?;
                     } else if !IGNORED.iter().any(|name| args.is_word(0, name)) {

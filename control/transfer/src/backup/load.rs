@@ -51,7 +51,7 @@ pub enum Existing {
 pub struct LoadOptions {
     /// Glob patterns, of which a key matches one. None: all keys, and the functions.
     pub patterns: Vec<Vec<u8>>,
-    /// The same for its database.
+    /// The databases whose keys are loaded. If it is empty, all databases are.
     pub databases: Vec<u32>,
     /// Groups with an eviction policy may evict keys.
     pub allows_eviction: bool,
@@ -65,7 +65,7 @@ impl LoadOptions {
     }
 }
 
-/// See the module.
+/// Loads saved files into a product: for each snapshot its keys, then its changes.
 pub struct KeyLoad {
     pub(super) files: Rc<KeyFiles>,
     pub(super) options: LoadOptions,
@@ -91,7 +91,8 @@ impl KeyLoad {
         is_writing: bool,
         directory: PathBuf,
     ) -> Result<Self, TransferError> {
-        let (mut targets, mut now) = (Vec::new(), 0);
+        let mut targets = Vec::new();
+        let mut now = 0;
         for group in &layout.groups {
             let mut transfer = KeyTransfer::inbound(None, group, context, Rc::new(Unobserved))?;
             transfer.request.options.allow_eviction = options.allows_eviction;
@@ -104,25 +105,25 @@ impl KeyLoad {
             now = server_time(&mut conn).await?;
             targets.push(CopyTarget::new(&transfer, conn).await?);
         }
-        let (route, patterns) =
-            (route::by_slots(&context.placement, &targets), options.patterns.clone());
+        let route = route::by_slots(&context.placement, &targets);
+        let patterns = options.patterns.clone();
         let databases = options.databases.clone();
         let route = route::only(route, move |database, key| {
             !crate::trial::is_trial_key(key)
                 && (databases.is_empty() || databases.contains(&database))
-                && (patterns.is_empty() || patterns.iter().any(|it| glob_matches(it, key)))
+                && (patterns.is_empty()
+                    || patterns.iter().any(|pattern| glob_matches(pattern, key)))
         });
         let writer = LoadWriter::new(targets, options.existing, now);
-        let (libraries, commands) = Default::default();
         Ok(Self {
             files,
             options,
             writer,
-            libraries,
+            libraries: Default::default(),
             route,
             spool: Spool::new(directory),
             guide: None,
-            commands,
+            commands: Default::default(),
         })
     }
 
@@ -141,16 +142,16 @@ impl KeyLoad {
         request: &'a [u8],
         args: &Args<'_>,
     ) -> Result<Vec<Change<'a>>, TransferError> {
-        let Some(first) = self.writer.targets.first().filter(|_| !args.is_word(0, "function"))
-        else {
+        let Some(first) = self.writer.targets.first() else { return Ok(Vec::new()) };
+        if args.is_word(0, "function") {
             return Ok(Vec::new());
-        };
+        }
         let version =
-            self.writer.targets.iter().map(|it| it.version.redis).min().unwrap_or_default();
+            self.writer.targets.iter().map(|target| target.version.redis).min().unwrap_or_default();
         if let Some(changes) = described_by_table(database, request, args, &forms(version)) {
             return Ok(changes);
         }
-        let guide = match self.guide.take_if(|it| it.is_idle()) {
+        let guide = match self.guide.take_if(|guide| guide.is_idle()) {
             Some(guide) => guide,
             None => first.transfer.connect(first.conn.addr()).await?,
         };
@@ -162,9 +163,11 @@ impl KeyLoad {
         &mut self,
         part: &Part,
     ) -> Result<(ChangedKeys, BTreeSet<(usize, Vec<u8>)>), TransferError> {
-        let (mut keys, mut commands) = (ChangedKeys::default(), BTreeSet::new());
+        let mut keys = ChangedKeys::default();
+        let mut commands = BTreeSet::new();
         let Some((path, saved)) = &part.changes else { return Ok((keys, BTreeSet::new())) };
-        let (mut file, route) = (ChangeFile::open(path, Some(saved))?, self.route_of(part));
+        let mut file = ChangeFile::open(path, Some(saved))?;
+        let route = self.route_of(part);
         while let Some((database, request, args)) = file.next()? {
             for change in self.changes_of(database, request, &args).await? {
                 let name = change.command.split('|').next().unwrap_or_default();
@@ -182,7 +185,7 @@ impl KeyLoad {
                 };
                 // Nearly all servers have the older ones.
                 if crate::copy::command_table()
-                    .and_then(|it| it.lookup(name.as_bytes()))
+                    .and_then(|table| table.lookup(name.as_bytes()))
                     .is_none_or(command::Command::is_newer)
                 {
                     commands.insert((first.clone(), name.as_bytes().to_vec()));
@@ -205,9 +208,12 @@ impl KeyLoad {
     pub async fn write(&mut self, progress: &dyn Fn(u64)) -> Result<Loaded, TransferError> {
         self.clean_up().await?;
         for part in &self.files.clone().parts {
-            let (route, changed) = (self.route_of(part), Rc::new(self.changed_keys(part).await?.0));
-            let formats = Vec::from_iter(self.writer.targets.iter().map(|it| it.version.format()));
-            let (own, staged) = (Rc::clone(&route), Rc::clone(&changed));
+            let route = self.route_of(part);
+            let changed = Rc::new(self.changed_keys(part).await?.0);
+            let formats =
+                Vec::from_iter(self.writer.targets.iter().map(|target| target.version.format()));
+            let own = Rc::clone(&route);
+            let staged = Rc::clone(&changed);
             let mut values =
                 value_writer(self.writer.without_failed(Rc::new(move |database, name| {
                     match staged.stage_of(database, name) {
@@ -221,7 +227,8 @@ impl KeyLoad {
                     .map(|(target, _)| Place::Own { target, is_shifted: false }),
             };
             self.writer.begin_part(changed.count());
-            let (mut file, mut has_more) = (SnapshotFile::open(part)?, true);
+            let mut file = SnapshotFile::open(part)?;
+            let mut has_more = true;
             while has_more {
                 has_more = file.read(&mut values)?;
                 self.write_values(&mut values, place_of).await?;
@@ -300,7 +307,8 @@ impl KeyLoad {
     ) -> Result<(), TransferError> {
         let Some((path, saved)) = &part.changes else { return Ok(()) };
         let time = self.files.manifest.as_ref().map_or(0, |manifest| manifest.time_ms);
-        let (mut file, mut spans) = (ChangeFile::open(path, Some(saved))?, Vec::new());
+        let mut file = ChangeFile::open(path, Some(saved))?;
+        let mut spans = Vec::new();
         while let Some((database, request, args)) = file.next()? {
             for change in self.changes_of(database, request, &args).await? {
                 let stages = change
@@ -309,9 +317,12 @@ impl KeyLoad {
                     .map(|((database, name), _)| changed.stage_of(*database, name));
                 let Some(stages) = stages.collect::<Option<Vec<_>>>() else { continue };
                 let args = arguments(&change.request, &mut spans)?;
-                match stages.first().filter(|_| change.command.starts_with("restore")) {
-                    Some(stage) => self.restore(database, &args, *stage, time).await?,
-                    None => self.writer.repeat(&change, &args, &stages, time),
+                if let Some(stage) = stages.first()
+                    && change.command.starts_with("restore")
+                {
+                    self.restore(database, &args, *stage, time).await?;
+                } else {
+                    self.writer.repeat(&change, &args, &stages, time);
                 }
                 self.writer.send_if_full().await?;
             }
@@ -328,7 +339,7 @@ impl KeyLoad {
         time: u64,
     ) -> Result<(), TransferError> {
         let base = if option(args, 4, &["absttl"]).is_some() { 0 } else { time };
-        let deadline = number(args, 2).filter(|it| *it > 0).map(|it| it.saturating_add(base));
+        let deadline = number(args, 2).filter(|ttl| *ttl > 0).map(|ttl| ttl.saturating_add(base));
         let key = KeyHeader { database, name: args.get(1).unwrap_or_default().to_vec(), deadline };
         self.writer.discard(database, stage);
         self.write_payload(key, args.get(3).unwrap_or_default(), Place::Staged(stage)).await
@@ -340,7 +351,7 @@ impl KeyLoad {
         payload: &[u8],
         place: Place,
     ) -> Result<(), TransferError> {
-        let format = self.writer.targets.get(place.target()).map(|it| it.version.format());
+        let format = self.writer.targets.get(place.target()).map(|target| target.version.format());
         let mut values = value_writer(Rc::new(move |_, _| Some((0, format?))));
         let id = (key.database, key.name.clone());
         match rdb::read_payload(key, payload, &mut values) {
@@ -360,7 +371,7 @@ impl KeyLoad {
             let deadlines = self.shifted_deadlines(keys).await?;
             for (&(database, name, stage), deadline) in keys.iter().zip(deadlines) {
                 let Some(deadline) = deadline else { continue };
-                let deadline = deadline.map(|it| it.saturating_sub(SHIFT_MS));
+                let deadline = deadline.map(|shifted| shifted.saturating_sub(SHIFT_MS));
                 match route(database, name) {
                     Some((target, _))
                         if target == stage.target && !self.writer.has_field_deadlines(stage) =>
@@ -371,10 +382,8 @@ impl KeyLoad {
                         let conn = self.writer.idle_conn(stage.target, database).await?;
                         let payload = conn.expect(&[b"DUMP", &staging_name(stage.number)]).await?;
                         self.writer.discard(database, stage);
-                        let (key, place) = (
-                            KeyHeader { database, name: name.to_vec(), deadline },
-                            Place::Own { target, is_shifted: true },
-                        );
+                        let key = KeyHeader { database, name: name.to_vec(), deadline };
+                        let place = Place::Own { target, is_shifted: true };
                         self.write_payload(key, payload.as_bytes().unwrap_or_default(), place)
                             .await?;
                     }
@@ -393,10 +402,13 @@ impl KeyLoad {
         let Some(&(database, _, Stage { target, .. })) = keys.first() else {
             return Ok(Vec::new());
         };
-        let is_absolute =
-            self.writer.targets.get(target).is_some_and(|it| it.version.has_absolute_deadlines());
-        let (conn, mut questions) =
-            (self.writer.idle_conn(target, database).await?, Questions::new("PTTL"));
+        let is_absolute = self
+            .writer
+            .targets
+            .get(target)
+            .is_some_and(|target| target.version.has_absolute_deadlines());
+        let conn = self.writer.idle_conn(target, database).await?;
+        let mut questions = Questions::new("PTTL");
         let (command, base): (&[u8], _) =
             if is_absolute { (b"PEXPIRETIME", 0) } else { (b"PTTL", server_time(conn).await?) };
         keys.iter().for_each(|(.., stage)| questions.push(&[command, &staging_name(stage.number)]));
@@ -404,7 +416,8 @@ impl KeyLoad {
         let deadline = |reply| match check_reply(conn, "PTTL", Some(reply))?.as_integer() {
             Some(-2) => Ok(None),
             time => Ok(Some(
-                time.and_then(|it| u64::try_from(it).ok()).map(|it| it.saturating_add(base)),
+                time.and_then(|millis| u64::try_from(millis).ok())
+                    .map(|millis| millis.saturating_add(base)),
             )),
         };
         replies.iter().map(deadline).collect()
@@ -421,7 +434,7 @@ impl KeyLoad {
                 let is_kept = |error: &&str| {
                     error.starts_with("ERR Library") && error.ends_with("already exists")
                 };
-                if let Some(error) = reply.as_error().filter(|it| !is_kept(it)) {
+                if let Some(error) = reply.as_error().filter(|error| !is_kept(error)) {
                     return Err(conn.refused(&[b"FUNCTION LOAD"], error).into());
                 }
             }
@@ -437,8 +450,8 @@ impl KeyLoad {
     pub async fn unconfirmed(&mut self) -> Result<Option<String>, TransferError> {
         for target in &mut self.writer.targets {
             target.check().await?;
-            if let Err(reason) = target.confirm().await? {
-                return Ok(Some(reason));
+            if let Err(unconfirmed) = target.confirm().await? {
+                return Ok(Some(unconfirmed.reason));
             }
         }
         Ok(None)
@@ -458,7 +471,7 @@ impl KeyLoad {
                     let names = found
                         .iter()
                         .filter_map(Value::as_bytes)
-                        .filter(|it| crate::trial::is_trial_key(it));
+                        .filter(|key| crate::trial::is_trial_key(key));
                     conn.delete(&Vec::from_iter(names.map(<[u8]>::to_vec))).await?;
                 }
             }

@@ -27,7 +27,7 @@ pub(super) fn format_for(rules: &[PlacementRule]) -> u64 {
     if rules.iter().any(PlacementRule::is_join) { 2 } else { 1 }
 }
 
-/// See the module.
+/// The description of a backup. It is written last, so a directory without it is no backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     pub(super) format: u64,
@@ -110,13 +110,14 @@ impl Manifest {
     /// # Errors
     /// It is missing, damaged or newer. The text names the file.
     pub fn read(directory: &Path) -> Result<Self, String> {
-        let (path, mut bytes) = (directory.join(MANIFEST_NAME), Vec::new());
+        let path = directory.join(MANIFEST_NAME);
+        let mut bytes = Vec::new();
         let read = File::open(&path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes));
         let parsed = read.map_err(|error| error.to_string()).and_then(|_| Self::parse(&bytes));
         parsed.map_err(|error| format!("`{}`: {error}", path.display()))
     }
 
-    /// The same for its content.
+    /// Parses and checks the content of a manifest file.
     ///
     /// # Errors
     /// It is damaged or newer.
@@ -140,12 +141,13 @@ impl Manifest {
         {
             return Err(format!("`{}` is not the name of a file", name.escape_debug()));
         }
-        let mut slots = Vec::from_iter(manifest.groups.iter().flat_map(|it| it.slots.iter()));
+        let mut slots = Vec::from_iter(manifest.groups.iter().flat_map(|group| group.slots.iter()));
         slots.extend(manifest.best_effort.iter().flat_map(|lacks| lacks.missing.iter()));
         slots.sort_unstable();
-        match slots.into_iter().eq(routing::KeySpace::Codis.slots()) {
-            true => Ok(manifest),
-            false => Err("it is damaged: its groups do not have each slot once".to_owned()),
+        if slots.into_iter().eq(routing::KeySpace::Codis.slots()) {
+            Ok(manifest)
+        } else {
+            Err("it is damaged: its groups do not have each slot once".to_owned())
         }
     }
 

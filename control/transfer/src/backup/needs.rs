@@ -13,13 +13,13 @@ impl Manifest {
     pub(super) fn modules(&self) -> Modules {
         let all = || self.groups.iter().map(|group| &group.modules);
         Modules {
-            names: all().flat_map(|it| it.names.clone()).collect(),
-            indexes: all().flat_map(|it| it.indexes.clone()).collect(),
+            names: all().flat_map(|modules| modules.names.clone()).collect(),
+            indexes: all().flat_map(|modules| modules.indexes.clone()).collect(),
         }
     }
 
     fn has_compression(&self) -> bool {
-        self.facts.as_ref().is_some_and(|it| it.expand_values.contains(&Some(true)))
+        self.facts.as_ref().is_some_and(|facts| facts.expand_values.contains(&Some(true)))
     }
 
     /// Its rules, as they are given to `placement add`.
@@ -37,8 +37,8 @@ impl Manifest {
             self.has_compression().then(|| "the setting `compression` on all proxies".to_owned()),
             self.facts
                 .as_ref()
-                .filter(|it| !it.durability.is_off())
-                .map(|it| format!("`durability {}`", it.durability)),
+                .filter(|facts| !facts.durability.is_off())
+                .map(|facts| format!("`durability {}`", facts.durability)),
             (!names.is_empty()).then(|| format!("servers with the modules {}", listed(&names))),
             (!indexes.is_empty()).then(|| format!("the search indexes {}", listed(&indexes))),
         ];
@@ -61,18 +61,19 @@ impl Manifest {
         groups: &[Modules],
         remarks: &mut Remarks,
     ) {
-        let expands = facts.map(|it| &it.expand_values);
-        let saved = self.facts.as_ref().map(|it| &it.expand_values);
+        let expands = facts.map(|facts| &facts.expand_values);
+        let saved = self.facts.as_ref().map(|facts| &facts.expand_values);
         let is_plain = saved == Some(&BTreeSet::from([Some(false)]));
         if !is_plain && expands != Some(&BTreeSet::from([Some(true)])) {
             let is_known =
                 self.has_compression() && expands.is_some_and(|all| all.contains(&Some(false)));
-            let text = "values of the backup may be compressed, and clients would get them like that. If the saved product had it, set `compression` on all proxies";
+            let text = "values of the backup may be compressed, and clients would get them \
+                like that. If the saved product had it, set `compression` on all proxies";
             remarks.add(if is_known { Weight::Refusal } else { Weight::Warning }, text.to_owned());
         }
         let Modules { mut names, mut indexes } = self.modules();
-        names.retain(|name| groups.iter().any(|it| !it.names.contains(name)));
-        indexes.retain(|name| groups.iter().any(|it| !it.indexes.contains(name)));
+        names.retain(|name| groups.iter().any(|group| !group.names.contains(name)));
+        indexes.retain(|name| groups.iter().any(|group| !group.indexes.contains(name)));
         if !names.is_empty() {
             remarks.add(
                 Weight::Warning,

@@ -10,7 +10,7 @@ pub(super) enum Weight {
     Refusal,
 }
 
-/// See the module.
+/// What a load leaves out or cannot check, as texts for the operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Remarks {
     /// Clients may lack something.

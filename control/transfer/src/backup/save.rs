@@ -76,8 +76,8 @@ impl GroupLink {
         let transfer = KeyTransfer::inbound(None, group, context, Rc::new(Unobserved))?;
         let addr = transfer.request.target.clone();
         let mut conn = transfer.connect(&addr).await?;
-        let (version, modules) =
-            (ServerVersion::of(&mut conn).await?, Modules::of(&mut conn).await?);
+        let version = ServerVersion::of(&mut conn).await?;
+        let modules = Modules::of(&mut conn).await?;
         let link = ReplicaLink::connect(&transfer, &addr, &version, content).await?;
         Ok(Self { group: group.clone(), addr, version, modules, link })
     }
@@ -170,7 +170,8 @@ impl KeySave {
         let groups = links.into_iter().enumerate().map(|(index, link)| attempt.save(index, link));
         let (KeyMoment { time_ms, held_ms, .. }, groups) =
             tokio::try_join!(biased; marked, try_join_all(groups))?;
-        let (product_name, rules) = (layout.product_name.clone(), layout.rules.clone());
+        let product_name = layout.product_name.clone();
+        let rules = layout.rules.clone();
         let manifest = Manifest {
             format: format_for(&rules),
             product_name,
@@ -261,11 +262,12 @@ impl<'a> Attempt<'a> {
         group: &KeyGroup,
     ) -> Result<(SavedFile, Extras), TransferError> {
         let mut file = PartialFile::create(self.directory, format!("group-{}.rdb", group.id))?;
-        let (mut reader, mut checksum, mut bytes) =
-            (SnapshotReader::default(), Checksum::default(), 0);
+        let mut reader = SnapshotReader::default();
+        let mut checksum = Checksum::default();
+        let mut bytes = 0;
         loop {
-            let ((piece, is_last), mut counter) =
-                (link.snapshot_piece().await?, KeyCounter::default());
+            let (piece, is_last) = link.snapshot_piece().await?;
+            let mut counter = KeyCounter::default();
             let unreadable =
                 |error| unfit(format!("cannot read the snapshot of {}: {error}", group.primary));
             reader.read(&piece, is_last, &mut counter).map_err(unreadable)?;
@@ -292,16 +294,21 @@ impl<'a> Attempt<'a> {
         if self.is_forked {
             return Ok((file, 0));
         }
-        let (start, mut moment, mut bytes) =
-            (link.start.clone().unwrap_or_default(), self.moment.subscribe(), 0);
+        let start = link.start.clone().unwrap_or_default();
+        let mut moment = self.moment.subscribe();
+        let mut bytes = 0;
         loop {
             let arrived = link.unread.split();
             file.write(&arrived)?;
             bytes += arrived.len() as u64;
-            let end =
-                moment.borrow_and_update().as_ref().map(|it| it.positions.get(index).cloned());
+            let end = moment
+                .borrow_and_update()
+                .as_ref()
+                .map(|moment| moment.positions.get(index).cloned());
             let len = end.map(|end| {
-                end.filter(|it| it.history == start.history)?.offset.checked_sub(start.offset)
+                end.filter(|position| position.history == start.history)?
+                    .offset
+                    .checked_sub(start.offset)
             });
             match len {
                 Some(None) => {

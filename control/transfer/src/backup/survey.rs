@@ -82,7 +82,7 @@ struct Found {
 
 struct Survey<'a> {
     route: Route,
-    /// The same for the keys of all slots.
+    /// Like `route`, but for the keys of all slots.
     wanted: Route,
     part: &'a Part,
     strays: NamedKeys,
@@ -219,8 +219,10 @@ impl KeyLoad {
         &mut self,
         progress: &dyn Fn(u64),
     ) -> Result<LoadPlan, TransferError> {
-        let (files, mut totals) = (self.files.clone(), Totals::default());
-        totals.hashes = (files.manifest.is_none() && files.parts.len() > 1).then(BTreeSet::new);
+        let files = self.files.clone();
+        let are_several_rdb_files = files.manifest.is_none() && files.parts.len() > 1;
+        let mut totals =
+            Totals { hashes: are_several_rdb_files.then(BTreeSet::new), ..Totals::default() };
         for target in &mut self.writer.targets {
             totals.targets.push((target.conn.databases().await?, BTreeSet::new(), 0));
         }
@@ -234,7 +236,8 @@ impl KeyLoad {
         for part in &files.parts {
             self.survey(part, &mut totals, progress).await?;
         }
-        let (mut plan, refused) = (totals.plan, &self.writer.loaded.failed);
+        let mut plan = totals.plan;
+        let refused = &self.writer.loaded.failed;
         if refused.count > 0 {
             plan.remarks
                 .add(Weight::Refusal, format!("the groups cannot take some keys: {refused}"));
@@ -244,7 +247,8 @@ impl KeyLoad {
         plan.last_database =
             totals.targets.iter().filter_map(|(_, needed, _)| needed.last()).max().copied();
         for (target, (_, databases, bytes)) in self.writer.targets.iter_mut().zip(totals.targets) {
-            let (addr, info) = (target.conn.addr().clone(), target.conn.info("memory").await?);
+            let addr = target.conn.addr().clone();
+            let info = target.conn.info("memory").await?;
             if let Some(last) = databases.last()
                 && let Some(reply) = refusal_of(&mut target.conn, *last).await?
             {
@@ -255,13 +259,15 @@ impl KeyLoad {
             }
             let memory = ServerMemory::parse(&info);
             let machine =
-                info_field(&info, "total_system_memory").and_then(|it| it.parse::<u64>().ok());
-            let room = room_for_copy(memory)
-                .or(machine.filter(|it| *it > 0).map(|it| it.saturating_sub(memory.used)));
+                info_field(&info, "total_system_memory").and_then(|text| text.parse::<u64>().ok());
+            let free_on_machine =
+                machine.filter(|total| *total > 0).map(|total| total.saturating_sub(memory.used));
+            let room = room_for_copy(memory).or(free_on_machine);
             if let Some(room) = room.filter(|room| *room < bytes && !target.is_cache()) {
                 let advice = if memory.evicts { CACHE_ADVICE } else { "" };
                 let text = format!(
-                    "the keys do not fit into {addr}: they need about {}, and it has room for {}. Raise its `maxmemory`, or add groups{advice}",
+                    "the keys do not fit into {addr}: they need about {}, and it has room for \
+                     {}. Raise its `maxmemory`, or add groups{advice}",
                     megabytes(bytes),
                     megabytes(room)
                 );
@@ -270,12 +276,13 @@ impl KeyLoad {
             }
         }
         self.check_libraries(&mut plan).await?;
-        match plan.conflict.as_ref().filter(|_| self.options.existing == Existing::Refuse) {
-            Some(conflict) => Err(unfit(format!(
-                "the product has {conflict}, and {} of the keys in all. Nothing was loaded: choose `--replace` or `--keep-existing`",
+        match &plan.conflict {
+            Some(conflict) if self.options.existing == Existing::Refuse => Err(unfit(format!(
+                "the product has {conflict}, and {} of the keys in all. Nothing was loaded: \
+                 choose `--replace` or `--keep-existing`",
                 plan.existing
             ))),
-            None => Ok(plan),
+            _ => Ok(plan),
         }
     }
 
@@ -285,8 +292,8 @@ impl KeyLoad {
         totals: &mut Totals,
         progress: &dyn Fn(u64),
     ) -> Result<(), TransferError> {
-        let (route, (changed, commands)) = (self.route_of(part), self.changed_keys(part).await?);
-        let (found, met, libraries) = Default::default();
+        let route = self.route_of(part);
+        let (changed, commands) = self.changed_keys(part).await?;
         let mut survey = Survey {
             route: route.clone(),
             wanted: self.route.clone(),
@@ -303,16 +310,17 @@ impl KeyLoad {
                 .collect(),
             members: 0,
             scored: 0,
-            found,
+            found: Default::default(),
             refused: Vec::new(),
             has_oversized_value: false,
             commands,
             samples: Samples::new(),
-            met,
+            met: Default::default(),
             expired: 0,
-            libraries,
+            libraries: Default::default(),
         };
-        let (mut file, mut has_more) = (SnapshotFile::open(part)?, true);
+        let mut file = SnapshotFile::open(part)?;
+        let mut has_more = true;
         while has_more {
             has_more = file.read(&mut survey)?;
             totals.plan.keys += survey.found.len() as u64;
@@ -362,31 +370,32 @@ impl KeyLoad {
         part: &Part,
         totals: &mut Totals,
     ) -> Result<(), TransferError> {
-        for Found { key, .. } in
-            found.iter().filter(|_| totals.hashes.is_some()).collect::<Vec<_>>()
-        {
-            let mut hasher = DefaultHasher::new();
-            key.hash(&mut hasher);
-            if totals.hashes.as_mut().is_some_and(|all| !all.insert(hasher.finish())) {
-                return Err(unfit(format!(
-                    "the key `{}` of database {} is in `{}` and in an earlier file: load the files one by one, with `--replace` or `--keep-existing`",
-                    key_text(&key.1),
-                    key.0,
-                    part.snapshot.0.display()
-                )));
+        if let Some(hashes) = &mut totals.hashes {
+            for Found { key, .. } in &found {
+                let mut hasher = DefaultHasher::new();
+                key.hash(&mut hasher);
+                if !hashes.insert(hasher.finish()) {
+                    return Err(unfit(format!(
+                        "the key `{}` of database {} is in `{}` and in an earlier file: load the \
+                     files one by one, with `--replace` or `--keep-existing`",
+                        key_text(&key.1),
+                        key.0,
+                        part.snapshot.0.display()
+                    )));
+                }
             }
         }
         let targets = self.writer.targets.iter_mut().zip(&mut totals.targets);
         for (index, (target, (used, needed, sum))) in targets.enumerate() {
             // That keeps the connection from being idle.
             target.send().await?;
-            let own = Vec::from_iter(found.iter().filter(|it| it.target == index));
+            let own = Vec::from_iter(found.iter().filter(|entry| entry.target == index));
             for own in own.chunk_by(|one, two| one.key.0 == two.key.0) {
-                let database = own.first().map_or(0, |it| it.key.0);
+                let database = own.first().map_or(0, |entry| entry.key.0);
                 needed.insert(database);
                 let mut lacked = None;
                 if used.contains(&database) {
-                    let names = own.iter().map(|it| it.key.1.clone()).collect();
+                    let names = own.iter().map(|entry| entry.key.1.clone()).collect();
                     lacked = Some(BTreeSet::from_iter(
                         lacked_by(&mut target.conn, database, names).await?,
                     ));
@@ -418,7 +427,7 @@ impl KeyLoad {
         for ((index, _), (key, payload)) in &survey.samples {
             // Older servers would store the value, or abort.
             let Some(target) =
-                self.writer.targets.get_mut(*index).filter(|it| it.version.redis >= (6, 2))
+                self.writer.targets.get_mut(*index).filter(|target| target.version.redis >= (6, 2))
             else {
                 continue;
             };
@@ -429,7 +438,7 @@ impl KeyLoad {
                 .ask(request, ANSWER_TIMEOUT)
                 .await?
                 .as_error()
-                .is_some_and(|it| it.contains("Bad data"))
+                .is_some_and(|error| error.contains("Bad data"))
             {
                 remarks.add(
                     Weight::Refusal,
@@ -457,16 +466,20 @@ impl KeyLoad {
 
     async fn check_libraries(&mut self, plan: &mut LoadPlan) -> Result<(), TransferError> {
         plan.libraries = self.libraries.0.len();
-        for target in self.writer.targets.iter_mut().filter(|_| plan.libraries > 0) {
+        if plan.libraries == 0 {
+            return Ok(());
+        }
+        for target in &mut self.writer.targets {
             let Some(present) = libraries(&mut target.conn, &target.transfer.context.log).await?
             else {
                 return Err(unfit(format!(
-                    "the files have function libraries, and {} refuses `FUNCTION`: `--match '*'` loads only the keys",
+                    "the files have function libraries, and {} refuses `FUNCTION`: \
+                     `--match '*'` loads only the keys",
                     target.conn.addr()
                 )));
             };
             let differs = |(name, code): &&(String, Vec<u8>)| {
-                self.libraries.0.get(name.as_bytes()).is_some_and(|it| it != code)
+                self.libraries.0.get(name.as_bytes()).is_some_and(|saved| saved != code)
             };
             if let Some((name, _)) = present.iter().find(differs) {
                 plan.conflict.get_or_insert_with(|| {

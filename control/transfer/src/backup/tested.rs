@@ -24,9 +24,10 @@ const SIGNS: [char; 5] = ['=', '~', '#', '%', '*'];
 /// Whether a request has such a form.
 pub(super) fn is_tested(args: &Args<'_>) -> bool {
     let known = command_table().and_then(|table| table.replicated(args));
-    let name = known.map_or(args.get(0).unwrap_or_default(), |(it, _)| it.name().as_bytes());
+    let name =
+        known.map_or(args.get(0).unwrap_or_default(), |(command, _)| command.name().as_bytes());
     let has_name =
-        |names: &str| names.split('/').any(|it| name.eq_ignore_ascii_case(it.as_bytes()));
+        |names: &str| names.split('/').any(|listed| name.eq_ignore_ascii_case(listed.as_bytes()));
     let form =
         FORMS.lines().filter_map(|line| line.split_once(' ')).find(|(names, _)| has_name(names));
     form.and_then(|(_, form)| end_of(form, args)) == Some(args.len())
@@ -38,7 +39,7 @@ fn end_of(form: &str, args: &Args<'_>) -> Option<usize> {
     let mut at = skip(first, args, 1)?;
     while let Some(word) = args.get(at) {
         let is_number = word.first().is_some_and(u8::is_ascii_digit)
-            || str::from_utf8(word).is_ok_and(|it| it.parse::<f64>().is_ok());
+            || str::from_utf8(word).is_ok_and(|text| text.parse::<f64>().is_ok());
         let signs = options.split(' ').find_map(|option| {
             let (name, signs) = option.split_at(option.find(SIGNS).unwrap_or(option.len()));
             (if name == "NUMBER" { is_number } else { args.is_word(at, name) }).then_some(signs)

@@ -144,7 +144,7 @@ struct Pipeline {
     completed: Vec<(KeyId, usize, Option<u64>)>,
 }
 
-/// See the module.
+/// Sends the requests of a load to the targets, and checks their replies.
 pub(super) struct LoadWriter {
     pub(super) targets: Vec<CopyTarget>,
     /// For each target: the requests that are not sent yet, and those in flight.
@@ -168,21 +168,20 @@ pub(super) struct LoadWriter {
 
 impl LoadWriter {
     pub(super) fn new(targets: Vec<CopyTarget>, existing: Existing, now: u64) -> Self {
-        let (awaited, clock) =
-            (targets.iter().map(|_| Default::default()).collect(), (now, Instant::now()));
-        let (loaded, with_fields, spans) = Default::default();
+        let awaited = targets.iter().map(|_| Default::default()).collect();
+        let clock = (now, Instant::now());
         Self {
             targets,
             awaited,
-            loaded,
+            loaded: Default::default(),
             existing,
             clock,
             spare: 0,
             is_open: false,
             has_placeholder: false,
-            with_fields,
+            with_fields: Default::default(),
             failed: BTreeSet::new(),
-            spans,
+            spans: Default::default(),
         }
     }
 
@@ -196,7 +195,8 @@ impl LoadWriter {
 
     /// The changed keys of the next snapshot have the numbers below `count`.
     pub(super) fn begin_part(&mut self, count: usize) {
-        (self.spare, self.with_fields) = (count, BTreeSet::new());
+        self.spare = count;
+        self.with_fields = BTreeSet::new();
     }
 
     pub(super) fn has_failed(&self, database: u32, name: &[u8]) -> bool {
@@ -220,11 +220,10 @@ impl LoadWriter {
     /// A route without the keys that have failed so far.
     pub(super) fn without_failed(&self, route: Route) -> Route {
         let failed = self.failed.clone();
-        match failed.is_empty() {
-            true => route,
-            false => route::only(route, move |database, name| {
-                !failed.contains(&(database, name.to_vec()))
-            }),
+        if failed.is_empty() {
+            route
+        } else {
+            route::only(route, move |database, name| !failed.contains(&(database, name.to_vec())))
         }
     }
 
@@ -260,7 +259,8 @@ impl LoadWriter {
         piece: &ValuePiece<'_>,
         place: Place,
     ) -> Result<(), TransferError> {
-        let (at, mut spans) = ((place.target(), piece.database), take(&mut self.spans));
+        let at = (place.target(), piece.database);
+        let mut spans = take(&mut self.spans);
         let deadline = piece.end.and_then(|end| end.deadline);
         let number = if let Place::Staged(stage) = place { stage.number } else { self.spare };
         if let Some(target) = self.targets.get_mut(at.0) {
@@ -276,7 +276,8 @@ impl LoadWriter {
                 self.spans = spans;
                 return Ok(());
             }
-            let (name, time) = (staging_name(number), self.field_deadline(&args, place));
+            let name = staging_name(number);
+            let time = self.field_deadline(&args, place);
             // Expired fields must not empty the key: that would look like an eviction.
             if self.is_open
                 && !self.has_placeholder
@@ -287,7 +288,9 @@ impl LoadWriter {
                 self.push(at, piece.key, &[b"HSET", &name, &name, b""], false);
             }
             let mut words = Vec::from_iter(args.iter());
-            words.get_mut(1).into_iter().for_each(|word| *word = &name);
+            if let Some(key) = words.get_mut(1) {
+                *key = &name;
+            }
             words
                 .get_mut(2)
                 .zip(time.as_ref())
@@ -296,7 +299,8 @@ impl LoadWriter {
             self.push(at, piece.key, &words, false);
         }
         self.guard_pieces(at, piece, number);
-        (self.spans, self.is_open) = (spans, piece.end.is_none());
+        self.spans = spans;
+        self.is_open = piece.end.is_none();
         match (place, deadline) {
             _ if self.is_open => {}
             (Place::Own { .. }, _) => {
@@ -325,7 +329,7 @@ impl LoadWriter {
         }
         self.push(at, piece.key, &[b"PERSIST", &staging_name(number)], false);
         if let Some((_, purpose)) =
-            self.awaited.get_mut(at.0).and_then(|it| it.0.awaited.last_mut())
+            self.awaited.get_mut(at.0).and_then(|queues| queues.0.awaited.last_mut())
         {
             *purpose = Purpose::Check;
         }
@@ -337,7 +341,10 @@ impl LoadWriter {
 
     /// The deadline that a request gives to fields, if it has to change.
     fn field_deadline(&mut self, args: &Args<'_>, place: Place) -> Option<String> {
-        let time = number(args, 2).filter(|_| args.is_word(0, "hpexpireat"))?;
+        let time = number(args, 2)?;
+        if !args.is_word(0, "hpexpireat") {
+            return None;
+        }
         match place {
             Place::Own { is_shifted, .. } => {
                 is_shifted.then(|| time.saturating_sub(SHIFT_MS).to_string())
@@ -356,8 +363,9 @@ impl LoadWriter {
 
     /// Writes a value with one request, if that is possible.
     fn write_whole(&mut self, at: (usize, u32), args: &Args<'_>, deadline: Option<u64>) -> bool {
-        let (is_text, word) = (args.is_word(0, "set"), |index| args.get(index).unwrap_or_default());
-        let is_new = self.targets.get(at.0).is_some_and(|it| it.version.redis >= (6, 2));
+        let is_text = args.is_word(0, "set");
+        let word = |index| args.get(index).unwrap_or_default();
+        let is_new = self.targets.get(at.0).is_some_and(|target| target.version.redis >= (6, 2));
         if !(is_text || args.is_word(0, "restore")) || (deadline.is_some() && !is_new) {
             return false;
         }
@@ -372,7 +380,7 @@ impl LoadWriter {
             words.extend(
                 [word(0), word(1), word(2)]
                     .into_iter()
-                    .chain(time.into_iter().flat_map(|it| [b"PXAT", it])),
+                    .chain(time.into_iter().flat_map(|time| [b"PXAT", time])),
             );
             words.extend((!self.replaces()).then_some(&b"NX"[..]));
         } else {
@@ -417,13 +425,13 @@ impl LoadWriter {
 
     /// Sends the requests of the targets that have enough. The next ones are prepared while a target executes them.
     pub(super) async fn send_if_full(&mut self) -> Result<(), TransferError> {
-        let is_full = |it: &CopyTarget| {
-            it.requests.count() >= REQUESTS_MAX
-                || it.requests.bytes() >= BYTES_MAX
-                || it.may_fill_up()
+        let is_full = |target: &CopyTarget| {
+            target.requests.count() >= REQUESTS_MAX
+                || target.requests.bytes() >= BYTES_MAX
+                || target.may_fill_up()
         };
         while let Some(index) =
-            self.targets.iter().position(|it| it.requests.count() > 0 && is_full(it))
+            self.targets.iter().position(|target| target.requests.count() > 0 && is_full(target))
         {
             self.send(index).await?;
         }

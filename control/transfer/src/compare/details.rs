@@ -50,7 +50,7 @@ pub(crate) async fn fingerprint(
         _ => Ok(()),
     };
     let is_replaced = |reply: &str| {
-        ["WRONGTYPE", "NOGROUP", "ERR no such key"].iter().any(|it| reply.starts_with(it))
+        ["WRONGTYPE", "NOGROUP", "ERR no such key"].iter().any(|start| reply.starts_with(start))
     };
     match read {
         Err(ServerError::Refused { reply, .. }) if is_replaced(&reply) => Ok(None),
@@ -68,7 +68,8 @@ async fn add_ranges(
     for start in (0..).step_by(page) {
         let [first, last] = [start, start + page - 1].map(|index: usize| index.to_string());
         let reply = conn.expect(&[command, key, first.as_bytes(), last.as_bytes()]).await?;
-        let (bytes, items) = (reply.as_bytes().unwrap_or_default(), texts(&reply));
+        let bytes = reply.as_bytes().unwrap_or_default();
+        let items = texts(&reply);
         sum.add((start, bytes, &items));
         if bytes.len().max(items.len()) < page {
             break;
@@ -83,7 +84,8 @@ async fn add_scan(
     key: &[u8],
     sum: &mut Sum,
 ) -> Result<(), ServerError> {
-    let (mut cursor, count) = (b"0".to_vec(), PAGE_ELEMENTS.to_string());
+    let mut cursor = b"0".to_vec();
+    let count = PAGE_ELEMENTS.to_string();
     loop {
         let reply = conn.expect(&[command, key, &cursor, b"COUNT", count.as_bytes()]).await?;
         let Some([next, items]) = reply.as_array() else { return Err(conn.odd("SCAN")) };
@@ -135,7 +137,8 @@ async fn add_ids(
     option: &[&[u8]],
     sum: &mut Sum,
 ) -> Result<(), ServerError> {
-    let (mut first, count) = (b"-".to_vec(), PAGE_ELEMENTS.to_string());
+    let mut first = b"-".to_vec();
+    let count = PAGE_ELEMENTS.to_string();
     loop {
         let reply =
             conn.expect(&[head, &[&first, b"+"], option, &[count.as_bytes()]].concat()).await?;
@@ -149,9 +152,10 @@ async fn add_ids(
                 last = Some(id);
             }
         }
-        match last.filter(|_| entries.len() == PAGE_ELEMENTS) {
-            Some(id) => first.clone_from(id),
-            None => return Ok(()),
+        let is_full_page = entries.len() == PAGE_ELEMENTS;
+        match last {
+            Some(id) if is_full_page => first.clone_from(id),
+            _ => return Ok(()),
         }
     }
 }
@@ -172,7 +176,8 @@ pub fn registers(text: &[u8]) -> Option<Vec<u8>> {
         }
         // Runs of equal registers.
         _ => {
-            while let Some(&code) = rest.split_off_first().filter(|_| registers.len() <= REGISTERS)
+            while let Some(&code) = rest.split_off_first()
+                && registers.len() <= REGISTERS
             {
                 let (value, further) = match code >> 6 {
                     0 => (0, usize::from(code)),

@@ -16,7 +16,7 @@ use crate::memory::{Obstacle, TransferNotes};
 
 const SHAPES_MAX: usize = 4;
 
-/// See the module.
+/// What earlier attempts to copy the slots of a source have found out, for the next attempt.
 #[derive(Debug, Default)]
 pub(crate) struct CopyAttempts {
     /// Why the last copy has turned out to be impossible.
@@ -60,19 +60,24 @@ impl KeyTransfer {
         let TransferError::Unfit { text } = &error else { return error };
         let unquoted = text.split('`').step_by(2).flat_map(str::chars);
         let reason = unquoted.filter(|letter| !letter.is_ascii_digit()).collect();
-        if self.attempts(|it| it.reasons.insert(reason)) {
+        if self.attempts(|attempts| attempts.reasons.insert(reason)) {
             return error;
         }
         let text = format!(
-            "{text}. The copy has failed twice in this way, and is stopped: correct the cause, then run `keyway admin slots resume`"
+            "{text}. The copy has failed twice in this way, and is stopped: correct the \
+             cause, then run `keyway admin slots resume`"
         );
-        self.attempts(|it| it.stop = Some((text.clone(), self.notes.obstacle.borrow().clone())));
+        self.attempts(|attempts| {
+            attempts.stop = Some((text.clone(), self.notes.obstacle.borrow().clone()));
+        });
         unfit(text)
     }
 
     /// Fails while no attempt may begin.
     pub(super) fn check_not_stopped(&self) -> Result<(), TransferError> {
-        let Some((text, obstacle)) = self.attempts(|it| it.stop.clone()) else { return Ok(()) };
+        let Some((text, obstacle)) = self.attempts(|attempts| attempts.stop.clone()) else {
+            return Ok(());
+        };
         self.notes.obstacle.replace(obstacle);
         Err(unfit(text))
     }

@@ -137,7 +137,7 @@ impl Change<'_> {
     }
 }
 
-/// See the module.
+/// Finds out what each replicated request does to keys.
 #[derive(Default)]
 pub(crate) struct Changes {
     spans: Vec<Span>,
@@ -193,11 +193,13 @@ impl Changes {
         if changes.iter().all(|change| !change.keys.is_empty()) {
             return Ok(changes);
         }
-        let (addr, command) = (source.conn.addr(), key_text(args.get(0).unwrap_or_default()));
+        let addr = source.conn.addr();
+        let command = key_text(args.get(0).unwrap_or_default());
         let text = format!("{addr} has executed `{}`", command.to_uppercase());
-        Err(match source.transfer.is_inbound {
-            true => failed(text),
-            false => unfit(format!("{text}, which a copy cannot follow: avoid it during the move")),
+        Err(if source.transfer.is_inbound {
+            failed(text)
+        } else {
+            unfit(format!("{text}, which a copy cannot follow: avoid it during the move"))
         })
     }
 }
@@ -219,9 +221,10 @@ pub(crate) fn script_refusal(
     addr: &BackendAddr,
     version: (u32, u32),
 ) -> Option<String> {
-    let remedy = match version >= (5, 0) {
-        true => "CONFIG SET lua-replicate-commands yes",
-        false => "DEBUG lua-always-replicate-commands 1",
+    let remedy = if version >= (5, 0) {
+        "CONFIG SET lua-replicate-commands yes"
+    } else {
+        "DEBUG lua-always-replicate-commands 1"
     };
     (args.is_word(0, "eval") || args.is_word(0, "evalsha")).then(|| {
         format!("{addr} replicates scripts instead of their effects: run `{remedy}` on it")
@@ -266,10 +269,12 @@ fn described(database: u32, args: &Args<'_>) -> Option<Change<'static>> {
         }
         _ => {}
     }
-    let (effect, fields) = (effect(command, args), fields(command.name(), args));
+    let effect = effect(command, args);
+    let fields = fields(command.name(), args);
     let growth =
         Growth::of(command.name(), || number(args, 2), used.iter().any(|key| !key.is_written));
-    let (command, request) = (command.name().into(), Cow::default());
+    let command = command.name().into();
+    let request = Cow::default();
     Some(Change { database, command, request, keys, effect, fields, growth })
 }
 
@@ -284,10 +289,13 @@ fn effect(command: &Command, args: &Args<'_>) -> Effect {
     match command.name() {
         "set" => {
             let found = units.iter().find_map(|unit| expiry(unit, option(args, 3, &[unit])? + 1));
-            match args.len() == if found.is_some() { 5 } else { 3 } {
-                true => Effect::Overwrites(found),
-                false if found.is_some() => Effect::MayExpire(found),
-                false => Effect::Edits,
+            let words_without_other_options = if found.is_some() { 5 } else { 3 };
+            if args.len() == words_without_other_options {
+                Effect::Overwrites(found)
+            } else if found.is_some() {
+                Effect::MayExpire(found)
+            } else {
+                Effect::Edits
             }
         }
         unit @ ("setex" | "psetex") => Effect::Overwrites(expiry(unit, 2)),

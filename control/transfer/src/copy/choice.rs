@@ -83,7 +83,7 @@ impl KeyTransfer {
         // The search for stray keys may have taken longer than a server keeps an idle connection.
         let (mut source, mut target) = self.connect_both().await?;
         let libraries = functions::copy(&mut source, &mut target, self, BTreeSet::new()).await?;
-        self.attempts(|it| it.libraries = libraries);
+        self.attempts(|attempts| attempts.libraries = libraries);
         Ok(())
     }
 
@@ -99,7 +99,7 @@ impl KeyTransfer {
 
     /// Lets the next [`Self::with_chosen_method`] find that a copy is not possible.
     pub fn exclude_copy(&self, reason: String) {
-        self.attempts(|it| it.refusal = Some(reason));
+        self.attempts(|attempts| attempts.refusal = Some(reason));
     }
 }
 
@@ -118,7 +118,7 @@ async fn check_possible(
 ) -> Result<(), ServerError> {
     let unfit = |text: &str| Err(ServerError::Unfit(text.to_owned()));
     let options = &transfer.request.options;
-    if let Some(reason) = transfer.attempts(|it| it.refusal.take()) {
+    if let Some(reason) = transfer.attempts(|attempts| attempts.refusal.take()) {
         return unfit(&reason);
     }
     if options.stray == StrayKeys::Keep {

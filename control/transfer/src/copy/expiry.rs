@@ -52,7 +52,8 @@ impl ExpiringKeys {
     }
 
     fn bits(&self, what: Expiring, key: &KeyId) -> impl Iterator<Item = (usize, u64)> + use<> {
-        let (hash, mask) = (hash((what, key)), (FILTER_BITS >> self.halvings) - 1);
+        let hash = hash((what, key));
+        let mask = (FILTER_BITS >> self.halvings) - 1;
         (0..FILTER_HASHES).map(move |round| {
             let bit = hash.wrapping_add(round * (hash >> 32)) & mask;
             (usize::try_from(bit / 64).unwrap_or(0), 1 << (bit % 64))

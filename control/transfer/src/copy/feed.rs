@@ -86,7 +86,10 @@ impl Ticks {
     /// When the source had executed the next changes at the latest, and whether that may have been much earlier.
     pub(super) fn time_of_changes(&self) -> (Instant, bool) {
         let next = self.sent.borrow().front().and_then(|(.., executed)| *executed);
-        let latest = next.filter(|_| self.has_arrived.get()).unwrap_or_else(Instant::now);
+        let latest = match next {
+            Some(executed) if self.has_arrived.get() => executed,
+            _ => Instant::now(),
+        };
         (latest, self.passed_at.get().is_some_and(|earliest| latest > earliest + TICK_GAP_MAX))
     }
 
@@ -108,7 +111,8 @@ impl Ticks {
                 }
                 if let Ok(number) = markers.set(&mut conn, Series::Tick, number).await {
                     kept = Some(conn);
-                    let (mut sent, now) = (self.sent.borrow_mut(), Some(Instant::now()));
+                    let mut sent = self.sent.borrow_mut();
+                    let now = Some(Instant::now());
                     match sent.back_mut() {
                         _ if markers.marking == Marking::Offsets => {
                             sent.push_back((number, begun, now));
@@ -123,7 +127,8 @@ impl Ticks {
     }
 }
 
-/// See the module. Its tasks end when it is dropped.
+/// Reads a server like a replica, and puts what concerns the targets into the spool. Its tasks
+/// end when it is dropped.
 pub(crate) struct Feed {
     pub(crate) spool: Rc<Spool>,
     pub(super) ticks: Rc<Ticks>,
@@ -137,15 +142,20 @@ pub(crate) struct Feed {
 
 impl Feed {
     pub(super) fn new(route: Route, spool: Spool) -> Self {
-        let (spool, ticks, cut) = (Rc::new(spool), Rc::default(), Rc::default());
+        let spool = Rc::new(spool);
+        let ticks = Rc::default();
+        let cut = Rc::default();
         Self { spool, ticks, replica: None, cut, route, tasks: JoinSet::new() }
     }
 
     /// Requests a snapshot from a replica of the source, or from the source.
     pub(super) async fn start(&mut self, source: &CopySource) -> Result<(), TransferError> {
-        let (transfer, markers) = (source.transfer.clone(), source.markers.clone());
+        let transfer = source.transfer.clone();
+        let markers = source.markers.clone();
         let has_failed = |addr: &BackendAddr| {
-            transfer.attempts(|it| it.needs_primary || it.failed_replicas.contains(addr))
+            transfer.attempts(|attempts| {
+                attempts.needs_primary || attempts.failed_replicas.contains(addr)
+            })
         };
         let replica = match markers.marking {
             Marking::Messages => source.current_replica(has_failed).await?,
@@ -167,8 +177,8 @@ impl Feed {
             let Err(mut error) = reader.run().await;
             // The next attempt uses another server.
             if let Some(replica) = replica {
-                reader.transfer.attempts(|it| it.failed_replicas.insert(replica));
-                if reader.transfer.attempts(|it| it.refusal.take()).is_some() {
+                reader.transfer.attempts(|attempts| attempts.failed_replicas.insert(replica));
+                if reader.transfer.attempts(|attempts| attempts.refusal.take()).is_some() {
                     error = failed(error.to_string());
                 }
             }
@@ -227,9 +237,10 @@ impl FeedReader {
     fn refusal(&self, error: ServerError) -> TransferError {
         match &error {
             ServerError::Refused { command, reply, .. } if command == "SYNC" => {
-                match is_temporary(reply) {
-                    true => failed(error.to_string()),
-                    false => self.transfer.cannot_copy(error.to_string()),
+                if is_temporary(reply) {
+                    failed(error.to_string())
+                } else {
+                    self.transfer.cannot_copy(error.to_string())
                 }
             }
             _ => error.into(),
@@ -248,7 +259,11 @@ impl FeedReader {
             sleep(delays.next_delay()).await;
             match self.open(Wanted::Rest(position)).await {
                 Ok(link) => {
-                    info!(self.transfer.context.log, "the changes continue"; "server" => %self.addr);
+                    info!(
+                        self.transfer.context.log,
+                        "the changes continue";
+                        "server" => %self.addr
+                    );
                     self.cut.take();
                     return Ok(link);
                 }
@@ -285,10 +300,11 @@ impl FeedReader {
         database: &mut Option<u32>,
         position: &mut Option<StreamPosition>,
     ) -> Result<(), TransferError> {
-        let (mut records, mut marker) = (
-            Vec::new(),
-            position.as_ref().map(|it| it.offset).filter(|_| !self.is_in_transaction.get()),
-        );
+        let mut records = Vec::new();
+        let mut marker = match position.as_ref() {
+            Some(position) if !self.is_in_transaction.get() => Some(position.offset),
+            _ => None,
+        };
         loop {
             let framed = link.framer.next(&link.unread, &mut link.spans);
             let len = match framed.map_err(|error| link.lost(&error))? {
@@ -298,9 +314,9 @@ impl FeedReader {
                     let record = record.map_err(|reason| link.lost(&reason))?;
                     record.inspect(|record| record.encode(&mut records));
                     if matches!(record, Some(CopyRecord::Change { .. })) {
-                        self.ticks
-                            .last_change
-                            .set(position.as_ref().map_or(0, |it| it.offset + len as u64));
+                        self.ticks.last_change.set(
+                            position.as_ref().map_or(0, |position| position.offset + len as u64),
+                        );
                     }
                     len
                 }

@@ -42,7 +42,7 @@ pub(super) enum Goal {
     Marker(u64),
 }
 
-/// See the module.
+/// Keeps targets equal to one source, for a copy of slots or for an import.
 pub(crate) struct Follower {
     pub(crate) source: CopySource,
     pub(super) feed: Feed,
@@ -74,7 +74,7 @@ impl Follower {
         directory: PathBuf,
         count: usize,
     ) -> Self {
-        let shapes = source.transfer.attempts(|it| it.withheld_shapes.clone());
+        let shapes = source.transfer.attempts(|attempts| attempts.withheld_shapes.clone());
         Self {
             feed: Feed::new(Rc::clone(&route), Spool::one_of(count, directory)),
             scan: None,
@@ -119,7 +119,8 @@ impl Follower {
         self.apply_until(Goal::Marker(marker)).await
     }
 
-    /// The same for a follower without a deadline. Returns why the source cannot be followed at the moment.
+    /// Like [`Self::advance`], for a follower that has no deadline. Returns why the
+    /// source cannot be followed at the moment.
     pub(crate) async fn keep_up(&mut self) -> Result<Option<String>, TransferError> {
         if self.scan.is_some() {
             self.copy_reported(false).await?;
@@ -174,18 +175,22 @@ impl Follower {
 
     /// Afterwards the targets have executed everything before the goal, and nothing after it.
     pub(super) async fn apply_until(&mut self, goal: Goal) -> Result<(), TransferError> {
-        let (earlier_ticks, mut last_seen) = (self.feed.ticks.last_sent.get(), Instant::now());
+        let earlier_ticks = self.feed.ticks.last_sent.get();
+        let mut last_seen = Instant::now();
         while !matches!(goal, Goal::Marker(number) if self.passed >= Some(number)) {
             if self.unapplied.is_empty() {
                 self.flush().await?;
                 if timeout(IDLE_PAUSE, self.feed.spool.wait()).await.is_err() {
                     let cut = self.feed.cut.borrow().clone();
-                    match cut.filter(|_| last_seen.elapsed() >= CUT_TIME_MAX) {
-                        Some(reason) => return Err(failed(reason)),
-                        None => continue,
+                    if let Some(reason) = cut
+                        && last_seen.elapsed() >= CUT_TIME_MAX
+                    {
+                        return Err(failed(reason));
                     }
+                    continue;
                 }
-                (self.unapplied, last_seen) = (self.feed.spool.take().await?, Instant::now());
+                self.unapplied = self.feed.spool.take().await?;
+                last_seen = Instant::now();
             }
             let unapplied = self.unapplied.clone();
             let (record, len) = CopyRecord::decode(&unapplied)?;
@@ -231,8 +236,8 @@ impl Follower {
 
     /// Ticks that are offsets have no records.
     fn pass_ticks(&self) {
-        if let Some(offset) =
-            self.passed.filter(|_| self.source.markers.marking == Marking::Offsets)
+        if let Some(offset) = self.passed
+            && self.source.markers.marking == Marking::Offsets
         {
             self.feed.ticks.pass(offset);
         }
@@ -266,11 +271,13 @@ impl Follower {
         loop {
             self.replay.flush().await?;
             self.report();
-            let delays =
-                self.replay.targets.iter().map(|target| match target.transfer.must_stop() {
-                    true => IDLE_PAUSE,
-                    false => target.transfer.limits.delay(Instant::now()).min(IDLE_PAUSE),
-                });
+            let delays = self.replay.targets.iter().map(|target| {
+                if target.transfer.must_stop() {
+                    IDLE_PAUSE
+                } else {
+                    target.transfer.limits.delay(Instant::now()).min(IDLE_PAUSE)
+                }
+            });
             let delay = delays.max().unwrap_or_default();
             if delay.is_zero() || self.phase == CopyPhase::Holding {
                 return Ok(());
@@ -289,7 +296,7 @@ impl Follower {
 
     /// Why a replica of a target does not have the copy yet.
     pub(crate) async fn awaited_replica(&mut self) -> Result<Option<String>, TransferError> {
-        let mut reason = self.replay.confirm().await?.err();
+        let mut reason = self.replay.confirm().await?.err().map(|unconfirmed| unconfirmed.reason);
         for target in &mut self.replay.targets {
             if reason.is_none() {
                 let named = target.transfer.observer.replicas(Side::Target).readers;

@@ -40,7 +40,8 @@ pub(crate) fn rewrite<'a>(
         "set" if args.len() > 3 => set_each(&[key, args.get(2)?], &from(3), context),
         "setnx" | "getset" | "mset" | "msetnx" => set_each(&from(1), &[], context),
         "msetex" => {
-            let (rest, count) = (from(2), usize::try_from(number(args, 1)?).ok()?);
+            let rest = from(2);
+            let count = usize::try_from(number(args, 1)?).ok()?;
             let (pairs, options) = rest.split_at_checked(count.checked_mul(2)?)?;
             set_each(pairs, options, context)
         }
@@ -99,10 +100,13 @@ fn set_each<'a>(
 
 /// Redis 8 replicates HINCRBYFLOAT as HSETEX, and Valkey 9 every increment of a field that has a deadline.
 fn set_fields<'a>(args: &Args<'a>, context: &FormContext<'_>) -> Option<Vec<Words<'a>>> {
-    let (words, at) = (Vec::from_iter(args.iter()), option(args, 2, &["fields"])?);
-    let (key, count) = (args.get(1)?, usize::try_from(number(args, at + 1)?).ok()?);
+    let words = Vec::from_iter(args.iter());
+    let at = option(args, 2, &["fields"])?;
+    let key = args.get(1)?;
+    let count = usize::try_from(number(args, at + 1)?).ok()?;
     let (pairs, later) = words.get(at + 2..)?.split_at_checked(count.checked_mul(2)?)?;
-    let (options, head) = ([words.get(2..at)?, later].concat(), words.get(at..at + 2)?);
+    let options = [words.get(2..at)?, later].concat();
+    let head = words.get(at..at + 2)?;
     let set = [&[b"HMSET", key], pairs].concat();
     Some(match expiry_of(&options) {
         [] => vec![set],
@@ -119,7 +123,9 @@ fn set_fields<'a>(args: &Args<'a>, context: &FormContext<'_>) -> Option<Vec<Word
 
 /// An approximate trim is replicated as an exact one with its LIMIT, and IDMP with an id. Clients may send neither.
 fn add_or_trim<'a>(args: &Args<'a>) -> Option<Vec<Words<'a>>> {
-    let (mut kept, mut at, mut producer) = (vec![args.get(0)?, args.get(1)?], 2, None);
+    let mut kept = vec![args.get(0)?, args.get(1)?];
+    let mut at = 2;
+    let mut producer = None;
     while let Some(word) = args.get(at) {
         let (len, is_kept) = match word.to_ascii_lowercase().as_slice() {
             b"maxlen" | b"minid" if args.is_word(at + 1, "~") => return None,

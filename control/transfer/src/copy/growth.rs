@@ -15,7 +15,7 @@ const UNPACKING_FACTOR: u64 = 32;
 /// The share of the room that the changes of a pipeline may take.
 const ROOM_DIVISOR: u64 = 8;
 
-/// See the module.
+/// An estimate of the memory that changes need on a target beyond the size of their requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Growth {
     /// The bytes that are needed unless the values are that large already.

@@ -101,7 +101,8 @@ impl Leftovers {
             }
         }
         let request = &self.transfer.request;
-        info!(self.transfer.context.log, "the keys of slots are deleted on a server that does not serve them";
+        info!(self.transfer.context.log,
+            "the keys of slots are deleted on a server that does not serve them";
             "server" => %request.source, "slots" => %slots, "keys" => deleted);
         match timeout(REPLICA_TIMEOUT, self.transfer.confirm_deletions()).await {
             Ok(Ok(true)) => Ok(()),

@@ -101,15 +101,16 @@ impl ReplicaLink {
     ) -> Result<Self, ServerError> {
         let mut conn = transfer.connect(addr).await?;
         // Older servers wait for no replica.
-        let shutdown = match version.redis >= (7, 0) {
-            true if shuts_down(&mut conn).await? => {
+        let shutdown = if version.redis >= (7, 0) {
+            if shuts_down(&mut conn).await? {
                 return Err(ServerError::Unlinked {
                     addr: addr.clone(),
                     reason: SHUTDOWN_TEXT.to_owned(),
                 });
             }
-            true => shutdown_of(transfer.clone(), addr.clone()).boxed_local(),
-            false => pending().boxed_local(),
+            shutdown_of(transfer.clone(), addr.clone()).boxed_local()
+        } else {
+            pending().boxed_local()
         };
         // Servers before Redis 2.8.18 refuse it, and do not need it.
         conn.ask(&[b"REPLCONF", b"capa", b"eof"], SILENCE_MAX).await?;
@@ -157,12 +158,13 @@ impl ReplicaLink {
                 self.start = Some(start);
             }
             (Wanted::Rest(last), Err(line)) if line.starts_with("+CONTINUE") => {
-                (self.start, self.next_ack) = (Some(last.clone()), Some(Instant::now()));
+                self.start = Some(last.clone());
+                self.next_ack = Some(Instant::now());
             }
             (Wanted::Rest(_), Err(line)) if line.starts_with("+FULLRESYNC") => {
                 return Err(ServerError::Unfit(format!(
-                    "{} no longer has the changes since its connection was cut: it has restarted, or its \
-                     `repl-backlog-size` is too small",
+                    "{} no longer has the changes since its connection was cut: it has \
+                     restarted, or its `repl-backlog-size` is too small",
                     self.addr
                 )));
             }
@@ -248,7 +250,9 @@ impl ReplicaLink {
                 Ok(Ok(0)) => return Err(self.lost(&"the server closed the connection")),
                 Ok(Ok(_)) => {
                     self.is_waiting = false;
-                    self.next_ack = self.next_ack.filter(|_| self.start.is_some());
+                    if self.start.is_none() {
+                        self.next_ack = None;
+                    }
                     return Ok(());
                 }
                 Ok(Err(error)) => return Err(self.lost(&error)),

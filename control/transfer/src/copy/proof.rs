@@ -65,9 +65,11 @@ impl Follower {
         values: Comparison,
     ) -> Result<(), TransferError> {
         let mut scan = Scan::new(&self.source.transfer.context.placement);
-        let (mut names, mut sampled) = (Names::new(), 0);
+        let mut names = Names::new();
+        let mut sampled = 0;
         while !scan.is_over() || !names.is_empty() {
-            let (mut missing, mut sample) = (BTreeSet::<KeyId>::new(), BTreeSet::new());
+            let mut missing = BTreeSet::<KeyId>::new();
+            let mut sample = BTreeSet::new();
             let begun = Instant::now();
             while (!scan.is_over() || !names.is_empty()) && begun.elapsed() < FOLLOW_PERIOD {
                 let lacked;
@@ -97,8 +99,9 @@ impl Follower {
         scan: &mut Scan,
         earlier: Names,
     ) -> Result<(Names, Names), ServerError> {
-        let (route, source, targets) =
-            (&self.replay.route, &mut self.source.conn, &mut self.replay.targets);
+        let route = &self.replay.route;
+        let source = &mut self.source.conn;
+        let targets = &mut self.replay.targets;
         let mut next = async |conn: &mut ServerConn| {
             conn.select(database).await?;
             let mut names =
@@ -111,7 +114,11 @@ impl Follower {
         if let Scanned::Target(index) = scanned
             && let Some(target) = targets.get_mut(index)
         {
-            return tokio::try_join!(biased; next(&mut target.conn), lacked_by(source, database, earlier));
+            return tokio::try_join!(
+                biased;
+                next(&mut target.conn),
+                lacked_by(source, database, earlier)
+            );
         }
         tokio::try_join!(biased; next(source), lacked_by_targets(targets, route, database, earlier))
     }

@@ -19,7 +19,7 @@ const HAS_DEADLINE: u8 = 0x40;
 const IS_LARGE: u8 = 0x20;
 const HAS_FIELD_DEADLINES: u8 = 0x10;
 
-/// See the module.
+/// One record in the spool, on its way from the feed to the targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CopyRecord<'a> {
     Value(ValuePiece<'a>),
@@ -102,7 +102,8 @@ impl<'a> CopyRecord<'a> {
         let (request_len, rest) = rest.split_first_chunk()?;
         let (key, rest) = rest.split_at_checked(u32::from_le_bytes(*key_len) as usize)?;
         let (request, rest) = rest.split_at_checked(u32::from_le_bytes(*request_len) as usize)?;
-        let (database, number) = (u32::from_le_bytes(*database), u64::from_le_bytes(*number));
+        let database = u32::from_le_bytes(*database);
+        let number = u64::from_le_bytes(*number);
         let record = match kind & 0x0f {
             PIECE => {
                 let end = (kind & IS_LAST != 0).then_some(ValueEnd {

@@ -41,7 +41,8 @@ const LARGE_READS_MAX: u32 = 16;
 impl Follower {
     /// Tries once to copy each suspect again.
     pub(crate) async fn repair(&mut self) -> Result<(), TransferError> {
-        let (last, mut cursor) = (self.replay.suspects.last(), None);
+        let last = self.replay.suspects.last();
+        let mut cursor = None;
         while cursor < last {
             let mut suspects = self.next_suspects(cursor.as_ref()).await?;
             self.copy_again(&suspects).await?;
@@ -54,7 +55,8 @@ impl Follower {
         let Some(((database, _), _)) = suspects.first() else { return Ok(()) };
         let source = &mut self.source;
         source.conn.select(*database).await?;
-        let (first, second) = (source.next_marker(), source.next_marker());
+        let first = source.next_marker();
+        let second = source.next_marker();
         let mut questions = Questions::new("DUMP");
         source.markers.request(&mut questions, Series::Marker, first);
         suspects.iter().for_each(|suspect| ask(&mut questions, suspect, source));
@@ -85,9 +87,11 @@ impl Follower {
         suspects.retain(|(key, _)| key.0 == database);
         self.source.conn.select(database).await?;
         let names: Vec<Vec<u8>> = suspects.iter().map(|(key, _)| key.1.clone()).collect();
-        let (sizes, mut bytes, mut count) = (sizes(&mut self.source.conn, &names).await?, 0, 0);
+        let sizes = sizes(&mut self.source.conn, &names).await?;
+        let mut bytes = 0;
+        let mut count = 0;
         for ((key, part), size) in suspects.iter().zip(sizes) {
-            let size = size.filter(|_| part.is_none()).unwrap_or(0);
+            let size = if part.is_none() { size.unwrap_or(0) } else { 0 };
             if bytes >= BYTES_MAX {
                 break;
             }
@@ -111,20 +115,22 @@ impl Follower {
         let Suspicion { command, expired } =
             self.replay.suspects.suspicion(key).cloned().unwrap_or_default();
         let text = format!(
-            "`{}` on the key `{}` of database {} cannot be repeated on the target, and the key is too large to read it again",
+            "`{}` on the key `{}` of database {} cannot be repeated on the target, and the \
+             key is too large to read it again",
             command.to_uppercase(),
             key_text(&key.1),
             key.0
         );
         match expired {
             _ if self.source.transfer.is_inbound => failed(text),
-            Some(shape) if self.source.transfer.attempts(|it| it.withhold(shape)) => {
+            Some(shape) if self.source.transfer.attempts(|attempts| attempts.withhold(shape)) => {
                 failed(format!(
                     "{text}. A key has expired too early there, which the next attempt prevents"
                 ))
             }
             _ => unfit(format!(
-                "{text}: avoid this command during the move, choose a target that has it, or move all its keys together"
+                "{text}: avoid this command during the move, choose a target that has it, or \
+                 move all its keys together"
             )),
         }
     }
@@ -170,9 +176,10 @@ impl Follower {
             }
             return Ok(());
         }
-        let now = match self.source.version.has_absolute_deadlines() {
-            true => 0,
-            false => time_of(extra).ok_or_else(|| conn.odd("TIME"))?,
+        let now = if self.source.version.has_absolute_deadlines() {
+            0
+        } else {
+            time_of(extra).ok_or_else(|| conn.odd("TIME"))?
         };
         let deadline = deadline(expiry).map(|time| time.saturating_add(now));
         if *part == Some(ValuePart::Deadline) {
@@ -181,8 +188,10 @@ impl Follower {
         }
         self.replay.suspects.remove(key);
         self.replay.expiring.note_write(key, value.is_null());
-        // -2: it has expired between the two requests.
-        let Some(payload) = value.as_bytes().filter(|_| expiry.as_integer() != Some(-2)) else {
+        // -2: the key has expired between the two requests.
+        let has_expired = expiry.as_integer() == Some(-2);
+        let payload = if has_expired { None } else { value.as_bytes() };
+        let Some(payload) = payload else {
             self.replay.write_request(key, &[b"DEL", name]);
             return Ok(());
         };
@@ -199,12 +208,13 @@ impl Follower {
         let is_read = self.source.transfer.is_inbound && self.phase == CopyPhase::Following;
         let staged = (is_read && payload.len() as u64 > SPLIT_BYTES)
             .then(|| staging_key(fastrand::usize(..)));
-        let (replay, name) = (&mut self.replay, &key.1);
+        let replay = &mut self.replay;
+        let name = &key.1;
         let target = (replay.route)(key.0, name);
         let is_atomic = is_read
             && target
                 .and_then(|(at, _)| replay.targets.get(at))
-                .is_some_and(|it| it.has_transactions);
+                .is_some_and(|target| target.has_transactions);
         let mut writer = ValueWriter::new(Rc::new(move |_, _| target));
         let header =
             KeyHeader { database: key.0, name: staged.as_ref().unwrap_or(name).clone(), deadline };
@@ -229,7 +239,9 @@ impl Follower {
         let mut rest = records.as_slice();
         while let Ok((CopyRecord::Value(piece), len)) = CopyRecord::decode(rest) {
             let mut piece = ValuePiece { key: name, ..piece };
-            if let Some(staged) = staged.as_ref().filter(|_| piece.end.is_some()) {
+            if let Some(staged) = &staged
+                && piece.end.is_some()
+            {
                 replay.write(&ValuePiece { end: None, ..piece }, false)?;
                 begin(replay);
                 replay.write_request(key, &[b"RENAME", staged, name]);
@@ -248,8 +260,9 @@ impl Follower {
     fn rewrite_count(&mut self, key: &KeyId, group: &[u8], groups: &Value) {
         let target =
             (self.replay.route)(key.0, &key.1).and_then(|(at, _)| self.replay.targets.get(at));
-        let counts = target.is_some_and(|target| target.version.redis.0 >= 7);
-        for info in groups.as_array().filter(|_| counts).unwrap_or_default() {
+        let has_counts = target.is_some_and(|target| target.version.redis.0 >= 7);
+        let groups = if has_counts { groups.as_array().unwrap_or_default() } else { &[] };
+        for info in groups {
             let (pairs, _) = info.as_array().unwrap_or_default().as_chunks();
             let field = |name| {
                 let found = pairs.iter().find(|[field, _]| field.as_str() == Some(name));
@@ -259,8 +272,8 @@ impl Follower {
                 && let Some(id) = field("last-delivered-id").and_then(Value::as_bytes)
                 && let Some(count) = field("entries-read")
             {
-                let (count, mut request) =
-                    (count.as_integer().unwrap_or(-1).to_string(), Vec::new());
+                let count = count.as_integer().unwrap_or(-1).to_string();
+                let mut request = Vec::new();
                 let words = [
                     b"XGROUP",
                     b"SETID".as_slice(),
@@ -271,7 +284,8 @@ impl Follower {
                     count.as_bytes(),
                 ];
                 resp::encode::request(&mut request, &words);
-                let (keys, effect) = (vec![(key.clone(), true)], Effect::Edits);
+                let keys = vec![(key.clone(), true)];
+                let effect = Effect::Edits;
                 let change = Change {
                     database: key.0,
                     command: "xgroup|setid".into(),
@@ -294,9 +308,10 @@ pub(super) fn ask(questions: &mut Questions, ((_, name), part): &Suspect, source
         Some(ValuePart::Deadline) => questions.push(&[b"EXISTS", name]),
         None => questions.push(&[b"DUMP", name]),
     }
-    match source.version.has_absolute_deadlines() {
-        true => questions.push(&[b"PEXPIRETIME", name]),
-        false => questions.push(&[b"PTTL", name]),
+    if source.version.has_absolute_deadlines() {
+        questions.push(&[b"PEXPIRETIME", name]);
+    } else {
+        questions.push(&[b"PTTL", name]);
     }
     match part {
         Some(ValuePart::Field(field)) => {

@@ -25,7 +25,7 @@ use super::expiry::{Expiring, ExpiringKeys, Suspects};
 use super::records::ValuePiece;
 use super::target::CopyTarget;
 use super::{KeyId, Route, check_reply};
-use crate::confirm::Replicated;
+use crate::confirm::{Replicated, Unconfirmed};
 use crate::error::{TransferError, key_text};
 use exactness::AwaitedChange;
 
@@ -53,7 +53,7 @@ enum Awaited {
     Change(Box<AwaitedChange>),
 }
 
-/// See the module.
+/// Writes values and changes to the targets, and tracks the keys that may be wrong there.
 pub(crate) struct Replay {
     pub(crate) targets: Vec<CopyTarget>,
     pub(crate) route: Route,
@@ -77,17 +77,16 @@ impl Replay {
         withheld_shapes: BTreeSet<u64>,
         expiring: ExpiringKeys,
     ) -> Self {
-        let (awaited, suspects, withheld, watched, recent) = Default::default();
         Self {
             targets,
             route,
-            awaited,
+            awaited: Default::default(),
             expiring,
-            suspects,
-            withheld,
+            suspects: Default::default(),
+            withheld: Default::default(),
             withheld_shapes,
-            watched,
-            recent,
+            watched: Default::default(),
+            recent: Default::default(),
         }
     }
 
@@ -184,7 +183,10 @@ impl Replay {
         let mut targets =
             keys.iter().map(|(key, _)| (self.route)(key.0, &key.1).map(|(index, _)| index));
         *effect != Effect::Unknown
-            && targets.next().flatten().is_some_and(|first| targets.all(|it| it == Some(first)))
+            && targets
+                .next()
+                .flatten()
+                .is_some_and(|first| targets.all(|target| target == Some(first)))
     }
 
     /// Adds a change that the source has executed at this time, or shortly before. `is_vague`: or long before.
@@ -248,7 +250,8 @@ impl Replay {
 
     /// Sends the collected requests, and examines their replies.
     pub(crate) async fn flush(&mut self) -> Result<(), TransferError> {
-        let (begun, mut replies) = (Instant::now(), Vec::with_capacity(self.targets.len()));
+        let begun = Instant::now();
+        let mut replies = Vec::with_capacity(self.targets.len());
         for target in &mut self.targets {
             target.post().await?;
         }
@@ -321,7 +324,7 @@ impl Replay {
         self.flush().await
     }
 
-    /// The same for good, so that clients can read the deadlines while the copy continues.
+    /// Writes the withheld deadlines for good, so that clients can read them while the copy continues.
     pub(crate) async fn release_deadlines(&mut self) -> Result<(), TransferError> {
         if !self.withheld.is_empty() {
             self.write_withheld_deadlines().await?;
@@ -333,12 +336,12 @@ impl Replay {
     /// The proof for each target, or why one of its replicas might lack writes of the copy.
     pub(crate) async fn confirm(
         &mut self,
-    ) -> Result<Result<Vec<Replicated>, String>, TransferError> {
+    ) -> Result<Result<Vec<Replicated>, Unconfirmed>, TransferError> {
         let mut proofs = Vec::new();
         for target in &mut self.targets {
             match target.confirm().await? {
                 Ok(replicated) => proofs.push(replicated),
-                Err(reason) => return Ok(Err(reason)),
+                Err(unconfirmed) => return Ok(Err(unconfirmed)),
             }
         }
         Ok(Ok(proofs))
@@ -356,8 +359,8 @@ pub(crate) fn check_piece(
     match reply.and_then(Value::as_error).filter(|error| !is_temporary(error)).or(inner) {
         Some(error) => Err(TransferError::Unfit {
             text: format!(
-                "the key `{}` of database {} cannot {}: {} answers `{error}`. The target may lack a module, a feature or a \
-                 permission that the key needs",
+                "the key `{}` of database {} cannot {}: {} answers `{error}`. The target may \
+                 lack a module, a feature or a permission that the key needs",
                 key_text(&key.1),
                 key.0,
                 target.transfer.verb(),

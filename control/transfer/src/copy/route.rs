@@ -22,7 +22,7 @@ pub(crate) fn by_slots(placement: &Placement, targets: &[CopyTarget]) -> Route {
     Rc::new(move |database, key| *by_slot.get(placement.of(database).slot_of(key).index())?)
 }
 
-/// The same route for only some keys.
+/// Restricts `route` to the keys that `is_wanted` accepts. Other keys have no target.
 pub(crate) fn only(route: Route, is_wanted: impl Fn(u32, &[u8]) -> bool + 'static) -> Route {
     Rc::new(move |database, key| is_wanted(database, key).then(|| route(database, key))?)
 }

@@ -170,14 +170,17 @@ impl Markers {
 
     /// The marker in a published message, if it belongs to this copy.
     pub(crate) fn find(&self, channel: &[u8], message: &[u8]) -> Option<(Series, u64)> {
-        let rest = message.strip_prefix(self.id.as_bytes()).filter(|_| channel == CHANNEL)?;
+        if channel != CHANNEL {
+            return None;
+        }
+        let rest = message.strip_prefix(self.id.as_bytes())?;
         let (letter, number) = rest.split_first()?;
         let series = if *letter == b't' { Series::Tick } else { Series::Marker };
         Some((series, std::str::from_utf8(number).ok()?.parse().ok()?))
     }
 }
 
-/// See the module.
+/// The server from which a copy reads, with its connection and its markers.
 pub(crate) struct CopySource {
     pub(crate) transfer: KeyTransfer,
     pub(crate) conn: ServerConn,
@@ -287,7 +290,8 @@ impl CopySource {
         let addrs = addrs.map(|addr| addr.with_tls(self.conn.addr().is_tls()));
         for addr in addrs.filter(|addr| self.vector_writes.is_none() && !is_excluded(addr)) {
             let asked = async { self.transfer.connect(&addr).await?.info("default").await };
-            if matches!(timeout(REPLICA_TIMEOUT, asked).await, Ok(Ok(own)) if is_current(&own, &info))
+            if let Ok(Ok(own)) = timeout(REPLICA_TIMEOUT, asked).await
+                && is_current(&own, &info)
             {
                 return Ok(Some(addr));
             }

@@ -56,7 +56,7 @@ struct Queue {
     error: Option<TransferError>,
 }
 
-/// See the module.
+/// The queue of records between the feed and the targets, in memory and in files.
 pub(crate) struct Spool {
     directory: PathBuf,
     memory_bytes_max: u64,
@@ -109,7 +109,8 @@ impl Spool {
     }
 
     async fn write(&self, bytes: Vec<u8>) -> io::Result<Chunk> {
-        let (directory, len) = (self.directory.clone(), bytes.len());
+        let directory = self.directory.clone();
+        let len = bytes.len();
         let (used, limit, last) = {
             let queue = self.queue.borrow();
             (queue.disk_bytes, queue.disk_bytes_max, queue.file.clone())
@@ -176,8 +177,8 @@ impl Spool {
 
     fn failure(&self, error: &io::Error) -> TransferError {
         unfit(format!(
-            "the spool of the copy in {}: {error}. It needs a writable directory with free space: provide that, move fewer slots \
-             at once, or do not pause or limit the copy",
+            "the spool of the copy in {}: {error}. It needs a writable directory with free \
+             space: provide that, move fewer slots at once, or do not pause or limit the copy",
             self.directory.display()
         ))
     }

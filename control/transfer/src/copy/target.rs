@@ -19,7 +19,7 @@ use super::growth::Growth;
 use super::leftovers::owner::SwitchMark;
 use super::records::ValuePiece;
 use super::source::ServerVersion;
-use crate::confirm::{ReadReplicas, Replicated, Side};
+use crate::confirm::{ReadReplicas, Replicated, Side, Unconfirmed};
 use crate::error::{TransferError, failed, named, unfit};
 use crate::key_transfer::KeyTransfer;
 use crate::memory::KeyLimit;
@@ -43,7 +43,7 @@ struct Posted {
     copied: (u64, u64),
 }
 
-/// See the module.
+/// A server to which a copy writes, with its connection and the requests that are not sent yet.
 pub(crate) struct CopyTarget {
     pub(crate) transfer: KeyTransfer,
     pub(crate) conn: ServerConn,
@@ -153,8 +153,8 @@ impl CopyTarget {
         if self.needs_check() {
             self.check().await?;
         }
-        let (mut requests, is_atomic) =
-            (replace(&mut self.requests, Questions::new("copy")), take(&mut self.is_atomic));
+        let mut requests = replace(&mut self.requests, Questions::new("copy"));
+        let is_atomic = take(&mut self.is_atomic);
         if requests.count() == 0 {
             return Ok(());
         }
@@ -167,7 +167,8 @@ impl CopyTarget {
         if has_info {
             requests.push(&[b"INFO", b"memory"]);
         }
-        let (count, transaction) = (requests.count(), is_atomic.then(|| requests.in_transaction()));
+        let count = requests.count();
+        let transaction = is_atomic.then(|| requests.in_transaction());
         self.conn.post(transaction.as_ref().unwrap_or(&requests)).await?;
         self.posted = Posted {
             queued: transaction.map(|_| requests),
@@ -185,7 +186,7 @@ impl CopyTarget {
             Some(requests) => self.replies_of_transaction(&requests).await?,
             None => self.conn.replies("copy", count).await?,
         };
-        if let Some(info) = replies.pop_if(|_| has_info) {
+        if has_info && let Some(info) = replies.pop() {
             let info = check_reply(&self.conn, "INFO", Some(&info))?;
             self.memory = ServerMemory::parse(info.as_str().unwrap_or_default());
         }
@@ -220,9 +221,9 @@ impl CopyTarget {
         &mut self,
         source: &mut ServerConn,
     ) -> Result<(), ServerError> {
-        let earlier = self.transfer.attempts(|it| take(&mut it.libraries));
+        let earlier = self.transfer.attempts(|attempts| take(&mut attempts.libraries));
         let libraries = functions::copy(source, &mut self.conn, &self.transfer, earlier).await?;
-        self.transfer.attempts(|it| it.libraries = libraries);
+        self.transfer.attempts(|attempts| attempts.libraries = libraries);
         Ok(())
     }
 
@@ -238,7 +239,8 @@ impl CopyTarget {
                 check_reply(&self.conn, "INFO", Some(&reply))?.as_str().unwrap_or_default(),
             );
         }
-        (self.memory, self.checked_at) = (ServerMemory::parse(&info), Instant::now());
+        self.memory = ServerMemory::parse(&info);
+        self.checked_at = Instant::now();
         let number = |text: &str| text.parse::<u64>().ok();
         let calls =
             |name| number(info_field(&info, name)?.strip_prefix("calls=")?.split(',').next()?);
@@ -256,7 +258,8 @@ impl CopyTarget {
         let flushes = FLUSHES.into_iter().filter_map(calls).sum();
         let mut before = *self.counts.get_or_insert((evictions, flushes));
         if self.is_cache() {
-            (self.evicted, before.0) = (evictions.saturating_sub(before.0), evictions);
+            self.evicted = evictions.saturating_sub(before.0);
+            before.0 = evictions;
         }
         let addr = self.conn.addr();
         if info_field(&info, "role") != Some("master") {
@@ -268,19 +271,19 @@ impl CopyTarget {
         }
         if (evictions, flushes) != before {
             let text = format!(
-                "{addr} has flushed a database or reset its statistics, so it may have lost keys of the copy"
+                "{addr} has flushed a database or reset its statistics, so it may have lost \
+                 keys of the copy"
             );
             return Err(unfit(text));
         }
         Ok(info)
     }
 
-    /// Whether a replica that takes over from it has all writes of the copy (INVARIANT M-2). Otherwise, the reason.
-    pub(crate) async fn confirm(&mut self) -> Result<Result<Replicated, String>, ServerError> {
+    /// Asks once whether a replica that takes over from this target has all writes of the copy
+    /// (INVARIANT M-2). If not, the inner error says why.
+    pub(crate) async fn confirm(&mut self) -> Result<Result<Replicated, Unconfirmed>, ServerError> {
         let KeyTransfer { observer, context, .. } = &self.transfer;
         let goal = self.conn.info("replication").await?;
-        let confirmed =
-            observer.replicas(Side::Target).confirm(&mut self.conn, &goal, context).await?;
-        Ok(confirmed.map_err(|unconfirmed| unconfirmed.reason))
+        observer.replicas(Side::Target).confirm(&mut self.conn, &goal, context).await
     }
 }

@@ -20,7 +20,7 @@ use std::time::Duration;
 use admin_api::keys::StreamPosition;
 use admin_api::moves::CopyPhase;
 use net::RedisClient;
-use net::client::within;
+use net::client::{ClientError, within};
 use resp::value::Value;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -53,14 +53,17 @@ struct Reports {
     bytes: Cell<usize>,
     /// When the oldest of them has arrived.
     since: Cell<Option<Instant>>,
-    /// The PINGs that are wanted, and those that are answered.
-    pings: Cell<(u64, u64)>,
+    /// How many pings have been asked for.
+    pings_wanted: Cell<u64>,
+    /// How many of them the source has answered.
+    pings_answered: Cell<u64>,
     error: RefCell<Option<String>>,
     for_reader: Notify,
     for_follower: Notify,
 }
 
-/// See the module. Its task ends when it is dropped.
+/// The feed for a source without SYNC: it scans all keys, and copies a key again when client
+/// tracking reports it. Its task ends when it is dropped.
 #[derive(Default)]
 pub(super) struct ScanFeed {
     /// `None`: the source has no tracking either.
@@ -95,13 +98,29 @@ impl ScanFeed {
     }
 }
 
+/// Why the reports of a source have ended.
+#[derive(Debug, thiserror::Error)]
+enum TrackingError {
+    #[error(transparent)]
+    Connection(#[from] ClientError),
+    /// The error reply of the source to a ping.
+    #[error("{0}")]
+    Refused(String),
+    #[error("it has sent a reply without a request")]
+    UnexpectedReply,
+    #[error("it has flushed a database")]
+    Flushed,
+    #[error("its keys change faster than they can be copied")]
+    TooManyChanges,
+}
+
 impl Reports {
     /// Returns when all changes so far are reported. With I/O threads, a message can follow the first PONG.
     async fn drain(&self) -> Result<(), TransferError> {
-        let wanted = self.pings.get().0 + 2;
-        self.pings.set((wanted, self.pings.get().1));
+        let wanted = self.pings_wanted.get() + 2;
+        self.pings_wanted.set(wanted);
         self.for_reader.notify_one();
-        while self.pings.get().1 < wanted {
+        while self.pings_answered.get() < wanted {
             if let Some(error) = self.error.borrow().clone() {
                 return Err(failed(error));
             }
@@ -110,41 +129,45 @@ impl Reports {
         self.error.borrow().clone().map_or(Ok(()), |error| Err(failed(error)))
     }
 
-    async fn read(&self, mut client: RedisClient) -> Result<Infallible, String> {
+    /// Collects the reports of the source and sends the pings, until that fails.
+    async fn read(&self, mut client: RedisClient) -> Result<Infallible, TrackingError> {
         let mut idle_until = Instant::now() + PING_PERIOD;
         loop {
-            while self.pings.get().1 < self.pings.get().0 {
-                client.send(b"*1\r\n$4\r\nPING\r\n").await.map_err(|error| error.to_string())?;
+            while self.pings_answered.get() < self.pings_wanted.get() {
+                client.send(b"*1\r\n$4\r\nPING\r\n").await?;
                 loop {
                     let reply = within(ANSWER_TIMEOUT, client.read_reply()).await;
-                    match reply.map_err(|error| error.to_string())? {
+                    match reply? {
                         Value::Push(message) => self.note(message)?,
-                        Value::Error(text) => return Err(text),
+                        Value::Error(text) => return Err(TrackingError::Refused(text)),
                         _ => break,
                     }
                 }
-                self.pings.set((self.pings.get().0, self.pings.get().1 + 1));
+                self.pings_answered.set(self.pings_answered.get() + 1);
                 self.for_follower.notify_one();
                 idle_until = Instant::now() + PING_PERIOD;
             }
             tokio::select! {
                 biased;
                 () = self.for_reader.notified() => {}
-                () = sleep_until(idle_until) => self.pings.set((self.pings.get().0 + 1, self.pings.get().1)),
-                reply = client.read_reply() => match reply.map_err(|error| error.to_string())? {
+                () = sleep_until(idle_until) => {
+                    self.pings_wanted.set(self.pings_wanted.get() + 1);
+                }
+                reply = client.read_reply() => match reply? {
                     Value::Push(message) => self.note(message)?,
-                    _ => return Err("it has sent a reply without a request".to_owned()),
+                    _ => return Err(TrackingError::UnexpectedReply),
                 }
             }
         }
     }
 
-    fn note(&self, mut message: Vec<Value>) -> Result<(), String> {
+    /// Records the names of the changed keys in a push message.
+    fn note(&self, mut message: Vec<Value>) -> Result<(), TrackingError> {
         if message.first().and_then(Value::as_str) != Some("invalidate") {
             return Ok(());
         }
         let Some(Value::Array(names)) = message.pop() else {
-            return Err("it has flushed a database".to_owned());
+            return Err(TrackingError::Flushed);
         };
         for name in names {
             if let Value::Bulk(name) = name {
@@ -155,17 +178,20 @@ impl Reports {
         }
         self.since.set(self.since.get().or_else(|| Some(Instant::now())));
         self.for_follower.notify_one();
-        match self.bytes.get() > REPORTED_BYTES_MAX {
-            true => Err("its keys change faster than they can be copied".to_owned()),
-            false => Ok(()),
+        if self.bytes.get() > REPORTED_BYTES_MAX {
+            Err(TrackingError::TooManyChanges)
+        } else {
+            Ok(())
         }
     }
 }
 
 impl Follower {
-    /// Lets it use this feed. False if the source has no tracking, so that its changes are not followed.
+    /// Switches the follower to the scanning feed. Returns false if the source has no tracking,
+    /// so that its changes are not followed.
     pub(crate) async fn use_scan(&mut self) -> Result<bool, ServerError> {
-        let (transfer, mut scan) = (&self.source.transfer, ScanFeed::default());
+        let transfer = &self.source.transfer;
+        let mut scan = ScanFeed::default();
         let mut conn = transfer.connect(&transfer.request.source).await?;
         // Some services only track in RESP3, and without a second connection.
         let subscribed = async {
@@ -176,7 +202,8 @@ impl Follower {
         };
         match subscribed.await {
             Ok(_) => {
-                let (reports, addr) = (Rc::<Reports>::default(), conn.addr().clone());
+                let reports = Rc::<Reports>::default();
+                let addr = conn.addr().clone();
                 let client = conn.into_client().with_reply_limit(MESSAGE_BYTES_MAX);
                 scan.reports = Some(Rc::clone(&reports));
                 scan.tasks.spawn_local(async move {
@@ -203,7 +230,8 @@ impl Follower {
     pub(crate) fn deferral(&self) -> Option<String> {
         let (name, _) = self.scan.as_ref()?.deferred.iter().min_by_key(|(_, since)| **since)?;
         Some(format!(
-            "the large key `{}` keeps changing. Each copy of it blocks {}, so it is copied less often",
+            "the large key `{}` keeps changing. Each copy of it blocks {}, so it is copied \
+             less often",
             key_text(name),
             self.source.conn.addr()
         ))
@@ -216,7 +244,8 @@ impl Follower {
         }
         // The first value of a type may be among these.
         self.copy_reported(true).await?;
-        let of_modules = Vec::from_iter(self.scan.iter().flat_map(|it| it.module_types.clone()));
+        let of_modules =
+            Vec::from_iter(self.scan.iter().flat_map(|scan| scan.module_types.clone()));
         for kind in of_modules.iter().map(String::as_str).chain(["stream"]) {
             self.copy_by_scan(Some(kind)).await?;
         }
@@ -235,8 +264,8 @@ impl Follower {
                 let names = scan.next_keys(&mut self.source.conn).await?;
                 self.copy_keys(database, names, kind.is_none()).await?;
                 let reports = self.scan.as_ref().and_then(|scan| scan.reports.as_ref());
-                if reports.is_some_and(|it| {
-                    it.bytes.get() > REPORTED_BYTES_MAX / 4 || it.error.borrow().is_some()
+                if reports.is_some_and(|reports| {
+                    reports.bytes.get() > REPORTED_BYTES_MAX / 4 || reports.error.borrow().is_some()
                 }) {
                     self.copy_reported(false).await?;
                 }
@@ -248,13 +277,15 @@ impl Follower {
     /// Copies the keys that have changed so far. `is_urgent`: also large ones that were read lately.
     pub(super) async fn copy_reported(&mut self, is_urgent: bool) -> Result<(), TransferError> {
         let Some((scan, reports)) =
-            self.scan.as_mut().and_then(|scan| scan.reports.clone().map(|it| (scan, it)))
+            self.scan.as_mut().and_then(|scan| scan.reports.clone().map(|reports| (scan, reports)))
         else {
             return self.flush().await;
         };
         reports.drain().await?;
-        let (mut names, now) = (reports.names.take(), Instant::now());
-        (scan.round_since, _) = (reports.since.take(), reports.bytes.take());
+        let mut names = reports.names.take();
+        let now = Instant::now();
+        scan.round_since = reports.since.take();
+        reports.bytes.set(0);
         self.changes_seen += names.len() as u64;
         for ((_, name), is_written) in &mut self.replay.watched {
             *is_written |= names.contains(name);
@@ -295,14 +326,19 @@ impl Follower {
         let mut sized =
             names.into_iter().zip(sizes.into_iter().map(Option::unwrap_or_default)).peekable();
         while sized.peek().is_some() {
-            let (mut keys, mut bytes, mut large) = (Vec::new(), 0, None);
-            while let Some((name, size)) = sized.next_if(|_| bytes < BATCH_BYTES) {
+            let mut keys = Vec::new();
+            let mut bytes = 0;
+            let mut large = None;
+            while bytes < BATCH_BYTES
+                && let Some((name, size)) = sized.next()
+            {
                 large = large.or_else(|| (size > BATCH_BYTES).then(|| name.clone()));
                 keys.push((database, name));
                 bytes += size;
             }
-            let (begun, count) = (Instant::now(), keys.len() as u64);
-            let huge = keys.last().filter(|_| bytes > KEY_BYTES_MAX).cloned();
+            let begun = Instant::now();
+            let count = keys.len() as u64;
+            let huge = if bytes > KEY_BYTES_MAX { keys.last().cloned() } else { None };
             self.copy_batch(keys, huge).await?;
             if let Some((scan, name)) = self.scan.as_mut().zip(large) {
                 scan.resting.insert(name, Instant::now() + begun.elapsed() * REST_FACTOR);
@@ -320,8 +356,8 @@ impl Follower {
         keys: Vec<KeyId>,
         huge: Option<KeyId>,
     ) -> Result<(), TransferError> {
-        let (keys, mut questions) =
-            (Vec::from_iter(keys.into_iter().map(|key| (key, None))), Questions::new("DUMP"));
+        let keys = Vec::from_iter(keys.into_iter().map(|key| (key, None)));
+        let mut questions = Questions::new("DUMP");
         keys.iter().for_each(|key| ask(&mut questions, key, &self.source));
         questions.push(&[b"INFO", b"replication"]);
         let mut replies = match (self.source.conn.ask_all(&questions).await, huge) {
@@ -338,7 +374,7 @@ impl Follower {
         let position = replies.pop().and_then(|info| position_in(info.as_str()?));
         if let Some(scan) = &mut self.scan {
             scan.position = position;
-            let payloads = replies.as_chunks().0.iter().filter_map(|[it, _, _]| it.as_bytes());
+            let payloads = replies.as_chunks().0.iter().filter_map(|[dump, _, _]| dump.as_bytes());
             scan.module_types.extend(payloads.filter_map(rdb::module_type).map(rdb::type_name));
         }
         for (key, replies) in keys.iter().zip(replies.as_chunks().0) {

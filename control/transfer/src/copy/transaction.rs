@@ -41,12 +41,14 @@ impl Follower {
     pub(super) async fn apply_transaction(&mut self) -> Result<(), TransferError> {
         let requests = self.transaction.take().unwrap_or_default().requests;
         let mut held = BTreeSet::new();
-        for (database, request) in requests.iter().rev().filter(|_| requests.len() > 1) {
-            for change in self.read(*database, request).await? {
-                if !self.replay.can_repeat(&change)
-                    || written(&change).any(|key| held.contains(key))
-                {
-                    held.extend(written(&change).cloned());
+        if requests.len() > 1 {
+            for (database, request) in requests.iter().rev() {
+                for change in self.read(*database, request).await? {
+                    if !self.replay.can_repeat(&change)
+                        || written(&change).any(|key| held.contains(key))
+                    {
+                        held.extend(written(&change).cloned());
+                    }
                 }
             }
         }

@@ -27,7 +27,7 @@ pub(crate) struct Converted {
     pub(crate) open_stream: Option<usize>,
 }
 
-/// See the module.
+/// Converts the values of a snapshot to the requests that write them on a target.
 pub(crate) struct ValueWriter {
     route: Route,
     converted: Converted,
@@ -45,15 +45,14 @@ pub(crate) struct ValueWriter {
 
 impl ValueWriter {
     pub(crate) fn new(route: Route) -> Self {
-        let (converted, request, elements, deadlines) = Default::default();
         Self {
             route,
-            converted,
-            request,
+            converted: Default::default(),
+            request: Default::default(),
             command: b"",
-            elements,
+            elements: Default::default(),
             count: 0,
-            deadlines,
+            deadlines: Default::default(),
             is_for_load: false,
         }
     }
@@ -82,7 +81,8 @@ impl ValueWriter {
             return self.write(key, &[b"SET", &key.name, bytes]);
         }
         if offset == 0 {
-            let (mut request, last) = (Vec::new(), len.saturating_sub(1).to_string());
+            let mut request = Vec::new();
+            let last = len.saturating_sub(1).to_string();
             encode::request(&mut request, &[b"SETRANGE", &key.name, last.as_bytes(), b"\0"]);
             let first = ValuePiece { allocates: len, ..piece(key, &request, None) };
             CopyRecord::Value(first).encode(&mut self.converted.records);
@@ -94,7 +94,8 @@ impl ValueWriter {
 
     fn collect(&mut self, key: &KeyHeader, command: &'static [u8], arguments: &[&[u8]]) {
         arguments.iter().for_each(|argument| encode::bulk(&mut self.elements, argument));
-        (self.command, self.count) = (command, self.count + arguments.len());
+        self.command = command;
+        self.count += arguments.len();
         if self.count >= ELEMENTS_MAX || self.elements.len() >= REQUEST_BYTES {
             self.write_collected(key);
         }
@@ -121,7 +122,8 @@ impl ValueWriter {
 
     /// Puts the groups of a stream before its entries.
     fn write_groups(&mut self, key: &KeyHeader, payload: &[u8]) {
-        let (mut request, mut record) = (Vec::new(), Vec::new());
+        let mut request = Vec::new();
+        let mut record = Vec::new();
         encode::request(&mut request, &[b"RESTORE", &key.name, b"0", payload, b"REPLACE"]);
         CopyRecord::Value(piece(key, &request, None)).encode(&mut record);
         match self.converted.open_stream.take() {
@@ -188,7 +190,8 @@ impl Visitor for ValueWriter {
             }
             ValuePart::End { bytes, has_field_deadlines } => {
                 self.write_collected(key);
-                let (deadline, is_large) = (key.deadline, bytes > SPLIT_BYTES);
+                let deadline = key.deadline;
+                let is_large = bytes > SPLIT_BYTES;
                 self.finish_request(
                     key,
                     Some(ValueEnd { deadline, is_large, has_field_deadlines }),
@@ -210,7 +213,8 @@ pub(crate) fn requests_for(
         payload,
         &mut writer,
     )?;
-    let (records, mut requests) = (writer.take().records, Vec::new());
+    let records = writer.take().records;
+    let mut requests = Vec::new();
     let mut rest = records.as_slice();
     while let Ok((CopyRecord::Value(piece), len)) = CopyRecord::decode(rest) {
         requests.extend(Some(piece.request.to_vec()).filter(|request| !request.is_empty()));
@@ -225,7 +229,8 @@ pub(crate) fn refusal(transfer: &KeyTransfer, error: &RdbError) -> TransferError
     match error {
         RdbError::Unsupported { key, .. } => TransferError::Unfit {
             text: format!(
-                "the key `{}` of {source} cannot {}: {error}. Choose another target, or delete the key",
+                "the key `{}` of {source} cannot {}: {error}. Choose another target, or \
+                 delete the key",
                 key_text(key),
                 transfer.verb()
             ),

@@ -110,7 +110,9 @@ impl Follower {
     ) -> Result<(), TransferError> {
         for ((database, name), verdict) in self.judge(keys, Depth::Quick(bytes_max)).await? {
             let index = (self.replay.route)(database, &name).map(|(index, _)| index);
-            let Some(target) = index.and_then(|it| self.replay.targets.get(it)) else { continue };
+            let Some(target) = index.and_then(|index| self.replay.targets.get(index)) else {
+                continue;
+            };
             let result = match verdict {
                 Verdict::Equal | Verdict::EqualInType if is_counted => ComparedKey::Equal,
                 Verdict::Equal | Verdict::EqualInType | Verdict::Undecided => continue,
@@ -119,7 +121,8 @@ impl Follower {
             };
             target.transfer.note_compared(database, &name, result);
             if result != ComparedKey::Equal {
-                let (name, addr) = (key_text(&name), target.conn.addr());
+                let name = key_text(&name);
+                let addr = target.conn.addr();
                 return Err(self.difference(&format!(
                     "the key `{name}` of database {database} on {addr} differs from that of the \
                      source"
@@ -164,12 +167,18 @@ impl Follower {
         names: &[Vec<u8>],
         depth: Depth,
     ) -> Result<Vec<ComparedKeys>, ServerError> {
-        let (conn, mut questions) = (&mut self.source.conn, Questions::new("TYPE"));
+        let conn = &mut self.source.conn;
+        let mut questions = Questions::new("TYPE");
         conn.select(database).await?;
         let sizes = sizes(conn, names).await?;
-        names.iter().filter(|_| depth == Depth::Full).for_each(|it| questions.push(&[b"TYPE", it]));
+        if depth == Depth::Full {
+            for name in names {
+                questions.push(&[b"TYPE", name]);
+            }
+        }
         let mut kinds = conn.ask_all(&questions).await?.into_iter();
-        let (mut batches, mut bytes) = (Vec::<ComparedKeys>::new(), BYTES_MAX);
+        let mut batches = Vec::<ComparedKeys>::new();
+        let mut bytes = BYTES_MAX;
         for (name, size) in names.iter().cloned().zip(sizes) {
             if bytes >= BYTES_MAX {
                 batches.push(ComparedKeys::default());
@@ -248,9 +257,10 @@ impl Follower {
         let Some(replica) = &self.feed.replica else {
             return unfit(format!("{text}: check whether another program writes to the target"));
         };
-        self.source.transfer.attempts(|it| it.needs_primary = true);
+        self.source.transfer.attempts(|attempts| attempts.needs_primary = true);
         failed(format!(
-            "{text}. The replica {replica}, which gave the snapshot, may have other data: the next attempt reads the source itself"
+            "{text}. The replica {replica}, which gave the snapshot, may have other data: the \
+             next attempt reads the source itself"
         ))
     }
 }

@@ -31,7 +31,7 @@ impl ClusterView {
             let fields = Vec::from_iter(line.split(' '));
             let ([id, endpoint, ..], slots) = fields.split_first_chunk::<8>()?;
             let (moving, slots): (Vec<&str>, Vec<&str>) =
-                slots.iter().partition(|it| it.starts_with('['));
+                slots.iter().partition(|word| word.starts_with('['));
             view.is_resharding |= !moving.is_empty();
             let mut parts = endpoint.split(',');
             let (host, port) = parts.next()?.split('@').next()?.rsplit_once(':')?;
@@ -57,16 +57,17 @@ impl ClusterView {
     /// Whether no key can have changed its node between both views, unless it has returned.
     pub(super) fn is_like(&self, later: &Self) -> bool {
         let owners = |view: &'_ Self| {
-            Vec::from_iter(view.primaries.iter().map(|it| (it.id.clone(), it.ranges.clone())))
+            Vec::from_iter(view.primaries.iter().map(|node| (node.id.clone(), node.ranges.clone())))
         };
         !later.is_resharding && owners(self) == owners(later)
     }
 
     /// Whether a primary has each slot.
     pub(super) fn slots_of(&self, addr: &BackendAddr) -> Vec<bool> {
-        let own = self.primaries.iter().filter(|it| it.addr == *addr);
-        let ranges =
-            Vec::from_iter(own.flat_map(|it| it.ranges.iter().map(|(first, last)| *first..=*last)));
+        let own = self.primaries.iter().filter(|node| node.addr == *addr);
+        let ranges = Vec::from_iter(
+            own.flat_map(|node| node.ranges.iter().map(|(first, last)| *first..=*last)),
+        );
         let is_own = |slot| ranges.iter().any(|range| range.contains(&slot));
         (0..usize::from(KeySpace::Cluster.slot_count())).map(is_own).collect()
     }

@@ -94,10 +94,12 @@ impl KeyImport {
         database: u32,
         names: &[Vec<u8>],
     ) -> Result<Vec<Duplicate>, TransferError> {
-        let (own, mut found) = (self.source(index)?.origin.addr.clone(), Vec::new());
-        for (other, source) in
-            self.sources.iter_mut().enumerate().skip(index + 1).filter(|_| self.is_pool)
-        {
+        let own = self.source(index)?.origin.addr.clone();
+        let mut found = Vec::new();
+        if !self.is_pool {
+            return Ok(found);
+        }
+        for (other, source) in self.sources.iter_mut().enumerate().skip(index + 1) {
             for name in source.present(database, names).await? {
                 let text = format!(
                     "{} is on both {own} and {}",

@@ -89,7 +89,8 @@ impl KeyImport {
 
     /// Follows for [`QUIET_TIME`], and returns the activities from before.
     async fn wait_quietly(&mut self) -> Result<Vec<Activity>, TransferError> {
-        let (before, end) = (self.activities().await?, Instant::now() + QUIET_TIME);
+        let before = self.activities().await?;
+        let end = Instant::now() + QUIET_TIME;
         while Instant::now() < end {
             self.changed().await;
             self.keep_up().await?;
@@ -201,7 +202,8 @@ async fn clients(conn: &mut ServerConn) -> Result<String, ServerError> {
         return Ok("It does not list its clients".to_owned());
     };
     let active = list.lines().filter_map(|line| {
-        let field = |name| line.split(' ').find_map(|it| it.strip_prefix(name)).unwrap_or_default();
+        let field =
+            |name| line.split(' ').find_map(|pair| pair.strip_prefix(name)).unwrap_or_default();
         let is_application =
             !field("name=").starts_with("keyway-") && !field("flags=").contains(['S', 'M']);
         (is_application && field("idle=").parse().is_ok_and(|idle: u64| idle <= IDLE_SECONDS_MAX))

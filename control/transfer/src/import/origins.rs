@@ -83,11 +83,11 @@ impl FollowedSource {
             && self
                 .history
                 .as_ref()
-                .is_none_or(|it| *it == origin.history || origin.history.is_empty());
+                .is_none_or(|history| *history == origin.history || origin.history.is_empty());
         is_same
             || origin.branch.as_ref().is_some_and(|branch| {
                 self.history.as_ref() == Some(&branch.history)
-                    && self.offset.is_some_and(|it| it <= branch.offset)
+                    && self.offset.is_some_and(|offset| offset <= branch.offset)
             })
     }
 }
@@ -105,7 +105,7 @@ pub(super) struct Origin {
     branch: Option<StreamPosition>,
 }
 
-/// See the module.
+/// The primaries behind the addresses that an operator has given as the sources of an import.
 pub struct Origins {
     pub(super) all: Vec<Origin>,
     pub(super) is_pool: bool,
@@ -133,20 +133,25 @@ impl Origins {
         given: &[ImportSource],
         context: &TransferContext,
     ) -> Result<Self, TransferError> {
-        let (mut all, mut notes, mut logins) = (Vec::<Origin>::new(), Vec::new(), BTreeMap::new());
-        let (mut independent, mut doubt) = (0, None);
+        let mut all = Vec::<Origin>::new();
+        let mut notes = Vec::new();
+        let mut logins = BTreeMap::new();
+        let mut independent = 0;
+        let mut doubt = None;
         for source in given {
             let (first, rivalry) = source.entrance().await?;
             doubt = doubt.or(rivalry);
             let (found, noted) = source.primaries(first).await?;
             notes.push(noted);
             let is_known = |new: &Origin| {
-                all.iter().any(|it| {
-                    it.addr == new.addr || (it.run_id == new.run_id && !new.run_id.is_empty())
+                all.iter().any(|known| {
+                    known.addr == new.addr || (known.run_id == new.run_id && !new.run_id.is_empty())
                 })
             };
             if !found.iter().any(is_known) {
-                logins.extend(found.iter().map(|it| (it.addr.clone(), source.credentials.clone())));
+                logins.extend(
+                    found.iter().map(|origin| (origin.addr.clone(), source.credentials.clone())),
+                );
                 all.extend(found);
                 independent += 1;
             }
@@ -196,20 +201,21 @@ impl Origins {
         copied: u64,
     ) -> Result<(), TransferError> {
         if copied == 0
-            || followed.iter().all(|old| self.all.iter().any(|it| old.is_continued_by(it)))
+            || followed.iter().all(|old| self.all.iter().any(|origin| old.is_continued_by(origin)))
         {
             return Ok(());
         }
-        let is_new = |it: &&Origin| !followed.iter().any(|old| old.is_continued_by(it));
+        let is_new = |origin: &&Origin| !followed.iter().any(|old| old.is_continued_by(origin));
         let name = self
             .all
             .iter()
             .find(is_new)
-            .map_or_else(|| "a source".to_owned(), |it| it.addr.to_string());
+            .map_or_else(|| "a source".to_owned(), |origin| origin.addr.to_string());
         Err(unfit(format!(
-            "{name} has restarted or taken over, and may lack changes that the product has. So the product keeps its {copied} keys, \
-             and the sources have {}. If they are current, as after a resharding, repeat `import start` with --yes to replace its keys. \
-             Otherwise open the product with `import finish --force`",
+            "{name} has restarted or taken over, and may lack changes that the product has. \
+             So the product keeps its {copied} keys, and the sources have {}. If they are \
+             current, as after a resharding, repeat `import start` with --yes to replace its \
+             keys. Otherwise open the product with `import finish --force`",
             self.keys()
         )))
     }
@@ -221,10 +227,10 @@ impl ImportSource {
         mut first: Asked,
     ) -> Result<(Vec<Origin>, SourceNotes), TransferError> {
         if first.field("cluster_enabled") != "1" {
-            let replicas =
-                listed_replicas(&first.info).filter_map(|it| it.addr.parse::<BackendAddr>().ok());
+            let replicas = listed_replicas(&first.info)
+                .filter_map(|replica| replica.addr.parse::<BackendAddr>().ok());
             let others = replicas
-                .map(|it| it.with_tls(self.addr.is_tls()))
+                .map(|addr| addr.with_tls(self.addr.is_tls()))
                 .chain([first.conn.addr().clone()]);
             let notes = SourceNotes {
                 others: self.others(others),
@@ -256,7 +262,11 @@ impl ImportSource {
     }
 
     fn others(&self, addrs: impl Iterator<Item = BackendAddr>) -> Vec<String> {
-        addrs.filter(|addr| *addr != self.addr).take(OTHERS_MAX).map(|it| it.to_string()).collect()
+        addrs
+            .filter(|addr| *addr != self.addr)
+            .take(OTHERS_MAX)
+            .map(|addr| addr.to_string())
+            .collect()
     }
 
     /// The primary with the data that the last attempt has followed, or any node of its cluster. Otherwise the given server.
@@ -271,7 +281,8 @@ impl ImportSource {
             }
         };
         let given = self.primary_behind(&self.addr).await;
-        let is_in_use = |it: &Asked| *it.conn.addr() == self.addr && !it.databases.is_empty();
+        let is_in_use =
+            |asked: &Asked| *asked.conn.addr() == self.addr && !asked.databases.is_empty();
         let is_rival = given.as_ref().is_ok_and(is_in_use);
         if !given.as_ref().is_ok_and(is_heir) {
             for other in self.notes.others.iter().filter_map(|addr| addr.parse().ok()) {
@@ -373,7 +384,8 @@ impl Asked {
 impl Origin {
     /// Fails unless it is still the primary of the same keys. Returns its `INFO replication`.
     pub(super) async fn check(&self, conn: &mut ServerConn) -> Result<String, ServerError> {
-        let (server, replication) = (conn.info("server").await?, conn.info("replication").await?);
+        let server = conn.info("server").await?;
+        let replication = conn.info("replication").await?;
         if info_field(&server, "run_id").unwrap_or_default() != self.run_id
             || info_field(&replication, "role") != Some("master")
         {
@@ -410,8 +422,8 @@ async fn has_sync(mut conn: ServerConn) -> Result<bool, ServerError> {
         Some(error) => Ok(error.contains("pending output")
             && replies
                 .first()
-                .and_then(|it| it.as_error())
-                .is_none_or(|it| it.contains("Unrecognized"))),
+                .and_then(|reply| reply.as_error())
+                .is_none_or(|error| error.contains("Unrecognized"))),
         None => Ok(true),
     }
 }

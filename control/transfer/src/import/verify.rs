@@ -48,7 +48,9 @@ impl KeyImport {
                 while !scan.is_over() {
                     let names = self.source(index)?.next_keys(database, &mut scan).await?;
                     let shared = self.shared(index, database, &names).await?;
-                    shared.into_iter().for_each(|it| note(&mut result, || it.text));
+                    for duplicate in shared {
+                        note(&mut result, || duplicate.text);
+                    }
                     self.source(index)?.judge(database, names, &mut result).await?;
                     progress(&result);
                     self.keep_up().await?;
@@ -88,7 +90,7 @@ impl KeyImport {
             source.keep_connected().await?;
             let listed = libraries(&mut source.conn, &source.transfer.context.log).await?;
             names.retain(|name| {
-                listed.as_ref().is_some_and(|all| all.iter().all(|it| it.0 != *name))
+                listed.as_ref().is_some_and(|all| all.iter().all(|entry| entry.0 != *name))
             });
         }
         Ok(names)
@@ -189,9 +191,10 @@ impl Source {
         database: u32,
         names: &[Vec<u8>],
     ) -> Result<Names, TransferError> {
-        let (route, source) = (&self.follower.replay.route, &mut self.follower.source);
+        let route = &self.follower.replay.route;
+        let source = &mut self.follower.source;
         let mut names =
-            Vec::from_iter(names.iter().filter(|it| route(database, it).is_some()).cloned());
+            Vec::from_iter(names.iter().filter(|name| route(database, name).is_some()).cloned());
         source.keep_connected().await?;
         if names.is_empty() || !source.conn.databases().await?.contains(&database) {
             return Ok(Names::new());
@@ -287,7 +290,9 @@ impl Source {
         database: u32,
         verdicts: &mut [(KeyId, Verdict)],
     ) -> Result<(), TransferError> {
-        for ((_, name), verdict) in verdicts.iter_mut().filter(|(_, it)| *it == Verdict::Changed) {
+        for ((_, name), verdict) in
+            verdicts.iter_mut().filter(|(_, verdict)| *verdict == Verdict::Changed)
+        {
             let conn = &mut self.follower.source.conn;
             conn.select(database).await?;
             if conn.expect(&[b"TYPE", name]).await?.as_str() == Some("stream") {
@@ -299,7 +304,8 @@ impl Source {
     }
 
     async fn compare_functions(&mut self, result: &mut KeyComparison) -> Result<(), TransferError> {
-        let (source, targets) = (&mut self.follower.source, &mut self.follower.replay.targets);
+        let source = &mut self.follower.source;
+        let targets = &mut self.follower.replay.targets;
         let log = &source.transfer.context.log;
         for target in targets {
             let mut missing = BTreeSet::new();

@@ -14,11 +14,13 @@ pub(super) async fn warnings(
     conn: &mut ServerConn,
     feed: ImportFeed,
 ) -> Result<Vec<String>, ServerError> {
-    let (info, modules) = (conn.info("default").await?, Modules::of(conn).await?);
+    let info = conn.info("default").await?;
+    let modules = Modules::of(conn).await?;
     let hides_libraries = info_field(&info, "number_of_libraries").is_none()
         && ServerVersion::of(conn).await?.redis >= (7, 0)
         && list(conn, &[b"FUNCTION", b"LIST"]).await?.as_error().is_some();
-    let (addr, memory) = (conn.addr(), ServerMemory::parse(&info));
+    let addr = conn.addr();
+    let memory = ServerMemory::parse(&info);
     let is_replica = feed == ImportFeed::Replication;
     let all = [
         (is_replica && info_field(&info, "min_slaves_good_slaves").is_some()).then(|| {

@@ -79,15 +79,16 @@ pub async fn advise(
         .take(PREFIXES_MAX + 1)
         .map(|text| unescaped(text))
         .collect::<Result<Vec<_>, _>>()
-        .map_err(|it| it.to_string())?;
+        .map_err(|error| error.to_string())?;
     if prefixes.len() > PREFIXES_MAX {
         return Err(format!("at most {PREFIXES_MAX} prefixes can stay spread"));
     }
-    let commands = joined_commands(proxies.iter().flat_map(|(_, it)| it.commands.clone()));
+    let commands = joined_commands(proxies.iter().flat_map(|(_, report)| report.commands.clone()));
     let reports = Vec::from_iter(proxies.iter().map(|(_, report)| report.clone()));
     let OtherClients { found: other_clients, errors: warnings } =
         OtherClients::find(primaries.servers(), &reports, context).await;
-    let (mut usage, mut samples) = (usage_of(&proxies).completed_by(earlier), Samples::default());
+    let mut usage = usage_of(&proxies).completed_by(earlier);
+    let mut samples = Samples::default();
     let mut advice = PlacementAdvice {
         commands,
         other_clients,
@@ -208,7 +209,8 @@ async fn sample(
     usage: &mut KeyUsage,
     warnings: &mut Vec<String>,
 ) -> Samples {
-    let (mut samples, count) = (Samples::default(), SAMPLE_KEYS / primaries.servers().len().max(1));
+    let mut samples = Samples::default();
+    let count = SAMPLE_KEYS / primaries.servers().len().max(1);
     let ask = async |server: &BackendAddr| {
         (
             watch(server, context).await,
@@ -252,7 +254,8 @@ pub(super) async fn stored_keys(
     let mut all = Vec::new();
     let count = count.div_ceil(databases.len().max(1));
     for database in databases {
-        let (mut scan, mut keys) = (Scan::new(&context.placement), Vec::new());
+        let mut scan = Scan::new(&context.placement);
+        let mut keys = Vec::new();
         conn.select(database.index).await?;
         while !scan.is_over() && keys.len() < count {
             keys.extend(scan.next_keys(&mut conn).await?);
@@ -307,8 +310,8 @@ impl Samples {
             }
             sums.into_values().max().unwrap_or(0)
         };
-        let (keys, requests) =
-            (fullest(&self.stored), share(fullest(&self.requests), &self.requests));
+        let keys = fullest(&self.stored);
+        let requests = share(fullest(&self.requests), &self.requests);
         AdvisedRule {
             framework: framework.map(str::to_owned),
             keys: keys / UNIT,

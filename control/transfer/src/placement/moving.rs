@@ -42,7 +42,7 @@ const REPLICA_PAUSE: Duration = Duration::from_millis(10);
 /// The name of the connections that write. It is the same for all drivers, so that each ends those of an earlier one.
 const WRITER_NAME: &str = "keyway-placement";
 
-/// See the module.
+/// Moves keys that no client uses to their new servers. It never overwrites a key.
 pub(super) struct KeyMover<'m, 'c> {
     change: &'m RuleChange<'c>,
     servers: Vec<Server>,
@@ -62,7 +62,10 @@ struct Staged<'k> {
 impl<'m, 'c> KeyMover<'m, 'c> {
     /// Makes sure that no server executes a request of an earlier attempt later.
     pub(super) async fn fence(change: &RuleChange<'_>) -> Result<(), ServerError> {
-        for addr in change.primaries.servers().iter().filter(|_| !change.primaries.are_same()) {
+        if change.primaries.are_same() {
+            return Ok(());
+        }
+        for addr in &change.primaries.servers() {
             change.context.connect(addr, None).await?.fence(WRITER_NAME).await?;
         }
         Ok(())
@@ -114,8 +117,8 @@ impl<'m, 'c> KeyMover<'m, 'c> {
             }
             let [source, target] = self.ends(route).await?;
             for keys in keys.chunks(BATCH_KEYS_MAX) {
-                let (own, other) =
-                    (sizes(&mut source.conn, keys).await?, sizes(&mut target.conn, keys).await?);
+                let own = sizes(&mut source.conn, keys).await?;
+                let other = sizes(&mut target.conn, keys).await?;
                 for (key, size, exists) in keys
                     .iter()
                     .zip(own)
@@ -124,7 +127,8 @@ impl<'m, 'c> KeyMover<'m, 'c> {
                 {
                     if size > KEY_BYTES_MAX {
                         return Err(ServerError::Unfit(format!(
-                            "the key `{}` has more than {} MB: first move its new slot to {}, so that it can stay there",
+                            "the key `{}` has more than {} MB: first move its new slot to {}, \
+                             so that it can stay there",
                             key_text(key),
                             KEY_BYTES_MAX >> 20,
                             route.0
@@ -160,7 +164,8 @@ impl<'m, 'c> KeyMover<'m, 'c> {
         found: &Misplaced,
         goal: Goal,
     ) -> Result<(), ServerError> {
-        let (change, check_driver) = (self.change, self.change.check_driver);
+        let change = self.change;
+        let check_driver = self.change.check_driver;
         for Server { conn, .. } in &mut self.servers {
             check_driver().map_err(ServerError::Unfit)?;
             conn.fence(WRITER_NAME).await?;
@@ -197,7 +202,11 @@ impl<'m, 'c> KeyMover<'m, 'c> {
                 target.await_readers(change).await?;
                 // The way back would wait for the same replica. If it takes over, it has stray keys, which no client sees.
                 if let Err(error) = source.await_replicas(change, Side::Source).await {
-                    warn!(change.context.log, "a replica may still have keys that have moved"; "error" => %error);
+                    warn!(
+                        change.context.log,
+                        "a replica may still have keys that have moved";
+                        "error" => %error
+                    );
                 }
             }
         }
@@ -233,7 +242,8 @@ impl Server {
     async fn check_room(&mut self, bytes: u64) -> Result<(), ServerError> {
         match ServerMemory::parse(&self.conn.info("memory").await?).room() {
             Some(room) if room < bytes => Err(ServerError::Unfit(format!(
-                "{} has no room for {} MB of keys: raise its `maxmemory`, or move slots away from it",
+                "{} has no room for {} MB of keys: raise its `maxmemory`, or move slots away \
+                 from it",
                 self.conn.addr(),
                 bytes.div_ceil(1 << 20)
             ))),
@@ -278,8 +288,9 @@ impl Server {
         keys: &[Vec<u8>],
         goal: Goal,
     ) -> Result<Vec<Vec<u8>>, ServerError> {
-        let (mut questions, mut missing, mut copied) =
-            (Questions::new("EXISTS"), Vec::new(), Vec::new());
+        let mut questions = Questions::new("EXISTS");
+        let mut missing = Vec::new();
+        let mut copied = Vec::new();
         keys.iter().for_each(|key| questions.push(&[b"EXISTS", key]));
         let own = self.expect_all(&questions, b"EXISTS").await?;
         for ((key, own), other) in
@@ -318,8 +329,9 @@ impl Server {
             reads.push(&[if is_absolute { b"PEXPIRETIME" } else { b"PTTL" }, key]);
             reads.push(&[b"DUMP", key]);
         }
-        let (replies, mut writes, mut staged) =
-            (self.expect_all(&reads, b"DUMP").await?, Questions::new("RESTORE"), Vec::new());
+        let replies = self.expect_all(&reads, b"DUMP").await?;
+        let mut writes = Questions::new("RESTORE");
+        let mut staged = Vec::new();
         for (key, [expiry, value]) in keys.iter().zip(replies.as_chunks().0) {
             let (name, Some(payload)) = (staging_key(staged.len()), value.as_bytes()) else {
                 continue;
@@ -360,7 +372,8 @@ impl Server {
         target: &mut Self,
         staged: &[Staged<'_>],
     ) -> Result<Vec<Vec<u8>>, ServerError> {
-        let (mut renames, mut copied) = (Questions::new("RENAMENX"), Vec::new());
+        let mut renames = Questions::new("RENAMENX");
+        let mut copied = Vec::new();
         staged
             .iter()
             .enumerate()
@@ -411,8 +424,9 @@ impl Server {
 
 fn conflict(key: &[u8], [one, other]: [&BackendAddr; 2], database: u32) -> ServerError {
     ServerError::Unfit(format!(
-        "the key `{}` of database {database} exists on both {one} and {other}, and Keyway overwrites neither. Both may have accepted \
-         data: merge them into one, and delete the other on its server",
+        "the key `{}` of database {database} exists on both {one} and {other}, and Keyway \
+         overwrites neither. Both may have accepted data: merge them into one, and delete the \
+         other on its server",
         key_text(key)
     ))
 }

@@ -141,7 +141,8 @@ impl Search {
             .limit
             .map(|limit| limit / u32::try_from(databases.len().max(1)).unwrap_or(u32::MAX));
         for database in databases {
-            let (begun, mut count) = (Instant::now(), 0);
+            let begun = Instant::now();
+            let mut count = 0;
             let mut scan = Scan::new(&context.placement).matching(self.pattern.clone());
             conn.select(database.index).await?;
             while !scan.is_over()
@@ -180,7 +181,8 @@ impl Search {
 
     /// Whether a key gets another slot, and is not on the server of its old one.
     fn is_revealed(&self, server: &BackendAddr, database: u32, key: &[u8]) -> bool {
-        let [old, new] = self.placements.each_ref().map(|it| it.of(database).slot_of(key));
+        let [old, new] =
+            self.placements.each_ref().map(|placement| placement.of(database).slot_of(key));
         old != new && self.primaries.get(old) != Some(server)
     }
 
@@ -200,7 +202,8 @@ impl Search {
         };
         self.name_bytes.update(|bytes| bytes + key.len() + NAME_OVERHEAD);
         if self.name_bytes.get() > NAME_BYTES_MAX {
-            let text = "more than some million keys would move: change fewer rules at once, or move all slots to one server first";
+            let text = "more than some million keys would move: change fewer rules at once, \
+                or move all slots to one server first";
             return Err(ServerError::Unfit(text.to_owned()));
         }
         target.map(Some).ok_or_else(|| {
@@ -225,9 +228,10 @@ fn pattern(old: &[PlacementRule], new: &[PlacementRule]) -> Vec<u8> {
         let bytes = BTreeSet::from_iter(
             changed.iter().filter_map(|rule| rule.beginning().get(at).copied()),
         );
-        match bytes.iter().all(u8::is_ascii_alphanumeric) {
-            true => pattern.extend([b'['].into_iter().chain(bytes).chain([b']'])),
-            false => pattern.push(b'?'),
+        if bytes.iter().all(u8::is_ascii_alphanumeric) {
+            pattern.extend([b'['].into_iter().chain(bytes).chain([b']']));
+        } else {
+            pattern.push(b'?');
         }
     }
     pattern.push(b'*');

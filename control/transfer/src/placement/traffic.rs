@@ -19,7 +19,9 @@ pub(super) async fn watch(
     server: &BackendAddr,
     context: &TransferContext,
 ) -> Result<(Vec<StoredKey>, KeyLinks), ClientError> {
-    let (mut keys, mut links, mut call) = (Vec::new(), KeyLinks::default(), None);
+    let mut keys = Vec::new();
+    let mut links = KeyLinks::default();
+    let mut call = None;
     let Some(table) = crate::copy::command_table() else { return Ok((keys, links)) };
     monitor::read(monitor::begin(server, context).await?, WATCH_TIME, |line| {
         if line.client != "lua" {

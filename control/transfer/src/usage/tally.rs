@@ -129,7 +129,8 @@ impl Tally {
 
     /// Counts a key. `facts` has its database, size and deadline.
     pub(super) fn add(&mut self, key: &[u8], kind: &str, facts: &LargeKey, is_rare: bool) {
-        let (name, bytes) = (key.get(..NAME_BYTES_MAX).unwrap_or(key), facts.bytes);
+        let name = key.get(..NAME_BYTES_MAX).unwrap_or(key);
+        let bytes = facts.bytes;
         let counted = (bytes, is_rare || bytes >= RARE_BYTES);
         self.all.add(counted);
         let mut prefixes = prefixes_of(name, 0);
@@ -186,8 +187,9 @@ impl Tally {
     fn estimate(&self, sum: &Sum) -> Amount {
         let read = self.all.usual.keys.max(1);
         let all = self.expected.unwrap_or(0).saturating_sub(self.all.rare.keys).max(read);
-        let scaled = |it: u64| {
-            u64::try_from(u128::from(it) * u128::from(all) / u128::from(read)).unwrap_or(u64::MAX)
+        let scaled = |count: u64| {
+            u64::try_from(u128::from(count) * u128::from(all) / u128::from(read))
+                .unwrap_or(u64::MAX)
         };
         let mut amount = Amount { keys: scaled(sum.usual.keys), bytes: scaled(sum.usual.bytes) };
         amount.add(sum.rare);
@@ -219,9 +221,9 @@ impl Tally {
             keys: total.keys,
             bytes: total.bytes,
             largest: largest.into_iter().take(LARGEST_MAX).cloned().collect(),
-            prefixes: outline(&joined(|it| &it.prefixes), total.bytes),
-            types: joined(|it| &it.types).iter().map(|it| part(it, 0)).collect(),
-            deadlines: joined(|it| &it.deadlines).iter().map(|it| part(it, 0)).collect(),
+            prefixes: outline(&joined(|sums| &sums.prefixes), total.bytes),
+            types: joined(|sums| &sums.types).iter().map(|named| part(named, 0)).collect(),
+            deadlines: joined(|sums| &sums.deadlines).iter().map(|named| part(named, 0)).collect(),
         }
     }
 }
@@ -235,9 +237,10 @@ fn part((name, Amount { keys, bytes }): &Named<'_>, depth: usize) -> MemoryPart 
 /// The prefixes to list, of those that are sorted by their size.
 fn outline(all: &[Named<'_>], total: u64) -> Vec<MemoryPart> {
     let is_outer = |(name, _): &&Named<'_>| prefixes_of(name, 0).next().is_none();
-    let inner = all.iter().take_while(|(_, it)| it.bytes >= total / LISTED_PART);
-    let inner =
-        Vec::from_iter(inner.filter(|it| it.1.keys > 1 && !is_outer(it)).take(4 * LISTED_MAX));
+    let inner = all.iter().take_while(|(_, sum)| sum.bytes >= total / LISTED_PART);
+    let inner = Vec::from_iter(
+        inner.filter(|prefix| prefix.1.keys > 1 && !is_outer(prefix)).take(4 * LISTED_MAX),
+    );
     let mut parts = Vec::new();
     for outer in all.iter().filter(is_outer).take(LISTED_MAX) {
         list(outer, 0, &inner, &mut parts);
@@ -247,8 +250,8 @@ fn outline(all: &[Named<'_>], total: u64) -> Vec<MemoryPart> {
 
 /// Adds a prefix and those within it. If all its keys have a longer prefix, that replaces it.
 fn list(prefix: &Named<'_>, depth: usize, inner: &[&Named<'_>], parts: &mut Vec<MemoryPart>) {
-    let is_child = |it: &&&Named<'_>| prefixes_of(it.0, 0).last() == Some(prefix.0);
-    if let Some(same) = inner.iter().filter(is_child).find(|it| it.1.keys == prefix.1.keys) {
+    let is_child = |other: &&&Named<'_>| prefixes_of(other.0, 0).last() == Some(prefix.0);
+    if let Some(same) = inner.iter().filter(is_child).find(|child| child.1.keys == prefix.1.keys) {
         return list(same, depth, inner, parts);
     }
     parts.push(part(prefix, depth));

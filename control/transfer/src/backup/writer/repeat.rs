@@ -18,20 +18,18 @@ impl LoadWriter {
         time: u64,
     ) {
         let Some((stage, ((_, name), _))) = stages.first().zip(change.keys.first()) else { return };
-        let (at, names) = (
-            (stage.target, change.database),
-            Vec::from_iter(stages.iter().map(|it| staging_name(it.number))),
-        );
+        let at = (stage.target, change.database);
+        let names = Vec::from_iter(stages.iter().map(|stage| staging_name(stage.number)));
         let staged = |word: &[u8]| {
             change
                 .keys
                 .iter()
                 .zip(&names)
                 .find(|(((_, name), _), _)| name == word)
-                .map(|(_, it)| it)
+                .map(|(_, staged)| staged)
         };
         let first_of = |((_, name), _): &(KeyId, bool)| {
-            Some(1 + args.iter().skip(1).position(|it| it == name)?)
+            Some(1 + args.iter().skip(1).position(|word| word == name)?)
         };
         let positions = key_positions(args)
             .unwrap_or_else(|| change.keys.iter().filter_map(first_of).collect());
@@ -65,10 +63,9 @@ impl LoadWriter {
             _ => None,
         };
         if !words.is_empty() {
-            self.targets
-                .get_mut(at.0)
-                .into_iter()
-                .for_each(|target| target.growth += change.growth);
+            if let Some(target) = self.targets.get_mut(at.0) {
+                target.growth += change.growth;
+            }
             self.push(at, name, &words, false);
         }
         match expiry {

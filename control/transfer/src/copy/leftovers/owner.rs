@@ -40,8 +40,8 @@ impl SwitchMark {
 
     /// Notes that the process has the whole copy at this INFO. Without a backlog, its offset does not count writes.
     pub(in crate::copy) fn complete(&mut self, info: &str) {
-        let id = info_field(info, "master_replid")
-            .filter(|_| info_field(info, "repl_backlog_active") == Some("1"));
+        let has_backlog = info_field(info, "repl_backlog_active") == Some("1");
+        let id = if has_backlog { info_field(info, "master_replid") } else { None };
         self.position = id.map(str::to_owned).zip(offset(info, "master_repl_offset"));
     }
 
@@ -93,7 +93,8 @@ impl Leftovers {
         before: &RunIds,
         switch: Option<&SwitchMark>,
     ) -> Result<Option<String>, TransferError> {
-        let (info, owner) = (self.owner.info("default").await?, self.owner.addr().clone());
+        let info = self.owner.info("default").await?;
+        let owner = self.owner.addr().clone();
         let is_other = |id: &String| *id != SwitchMark::of_process(&info).run_id;
         let reason = match switch {
             Some(switch) if !switch.is_in_history(&info) => {
@@ -132,10 +133,12 @@ impl Leftovers {
     }
 
     async fn lacks_most(&mut self) -> Result<bool, ServerError> {
-        let (mut sampled, mut lacked) = (0, 0);
+        let mut sampled = 0;
+        let mut lacked = 0;
         for database in self.conn.databases().await? {
             self.conn.select(database).await?;
-            let (mut scan, mut keys) = (Scan::new(&self.transfer.context.placement), Vec::new());
+            let mut scan = Scan::new(&self.transfer.context.placement);
+            let mut keys = Vec::new();
             while !scan.is_over() && keys.len() < SAMPLE_KEYS {
                 keys.extend(scan.next_of(&mut self.conn, &self.transfer.request.slots).await?);
             }

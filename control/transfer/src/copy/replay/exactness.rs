@@ -36,7 +36,8 @@ pub(super) struct AwaitedChange {
 impl AwaitedChange {
     /// `expiring` does not have the deadlines of this change yet.
     pub(super) fn new(mut change: Change<'static>, expiring: &ExpiringKeys) -> Self {
-        let (mut checked, mut emptied) = (Vec::new(), None);
+        let mut checked = Vec::new();
+        let mut emptied = None;
         for (index, (key, _)) in change.keys.iter().enumerate() {
             if key.0 == change.database && expiring.contains(Expiring::Key, key) {
                 checked.extend((!change.replaces(index)).then_some(index));
@@ -83,14 +84,16 @@ impl Replay {
         let change = &awaited.change;
         let is_refused = replies.iter().any(|reply| reply.as_error().is_some());
         // A change of fields concerns only these, even if the target refuses it.
-        let doubt = match replies.is_empty() || (is_refused && change.fields.is_empty()) {
-            true => Some((0, None)),
-            false => self.first_doubt(awaited, replies, elapsed_ms),
+        let doubt = if replies.is_empty() || (is_refused && change.fields.is_empty()) {
+            Some((0, None))
+        } else {
+            self.first_doubt(awaited, replies, elapsed_ms)
         };
-        let old = change.keys.first().filter(|_| change.effect == Effect::Duplicates);
+        let is_duplicate = change.effect == Effect::Duplicates;
+        let old = if is_duplicate { change.keys.first() } else { None };
         let inherited =
             old.and_then(|(key, _)| self.suspects.get(key)).cloned().unwrap_or_default();
-        let field_ttls = replies.get(awaited.checked.len()).filter(|_| !is_refused);
+        let field_ttls = if is_refused { None } else { replies.get(awaited.checked.len()) };
         let field_ttls = field_ttls.and_then(Value::as_array).unwrap_or_default();
         for (index, (key, is_written)) in change.keys.iter().enumerate() {
             if !is_written || (self.route)(key.0, &key.1).is_none() {
