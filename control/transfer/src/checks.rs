@@ -7,7 +7,25 @@
 //! | it is cancelled          | [`rollback_refusal`]                | the way back                                      |
 //! | a rollback fails         | [`reason_to_turn`]                  | whether only the other direction is possible      |
 //!
+//! | file                 | content                                                      |
+//! |----------------------|--------------------------------------------------------------|
+//! | `keyspace_events.rs` | whether a target publishes the keyspace events of its source |
+//! | `memory.rs`          | whether the keys fit into the target; evictions              |
+//! | `migrate_command.rs` | whether a source supports the needed options of MIGRATE      |
+//! | `other_clients.rs`   | programs that use a source without its proxies               |
+//! | `prepare.rs`         | checks the roles of both servers, and finds the method       |
+//! | `stray.rs`           | keys on the target that it should not have                   |
+//! | `trial.rs`           | moves a trial key                                            |
+//!
 //! Bounds: [`ESTIMATE_TIME`] for the sizes of keys, except before a batch. [`TURN_TIMEOUT`] for each direction of a rollback.
+
+pub(crate) mod keyspace_events;
+pub(crate) mod memory;
+pub(crate) mod migrate_command;
+pub(crate) mod other_clients;
+pub(crate) mod prepare;
+pub(crate) mod stray;
+pub(crate) mod trial;
 
 use std::collections::BTreeSet;
 use std::slice;
@@ -17,13 +35,12 @@ use admin_api::moves::{SCRIPTS_ADVICE, SCRIPTS_RISK};
 use admin_api::readiness::ReadinessReport;
 use tokio::time::timeout;
 
+use self::prepare::Method;
 use crate::error::TransferError;
 use crate::key_transfer::KeyTransfer;
-use crate::modules::{Modules, listed};
-use crate::prepare::{self, Method};
 use crate::request::TransferRequest;
+use crate::server::modules::{Modules, listed};
 use crate::server::{ServerConn, ServerError};
-use crate::{memory, trial};
 
 /// How long keys are examined while an operator waits.
 pub(crate) const ESTIMATE_TIME: Duration = Duration::from_secs(2);

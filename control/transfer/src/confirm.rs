@@ -22,9 +22,9 @@ use routing::BackendAddr;
 use slog::warn;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::checks::prepare::Method;
 use crate::error::TransferError;
 use crate::key_transfer::KeyTransfer;
-use crate::prepare::Method;
 use crate::request::TransferContext;
 use crate::server::{ServerConn, ServerError};
 

@@ -45,20 +45,20 @@ use self::duplicates::Excluded;
 pub use self::finish::Finish;
 pub use self::origins::{FollowedSource, ImportSource, Origins, SourceNotes};
 use crate::checks::check_databases;
-use crate::command_calls::CommandCalls;
+use crate::checks::memory::{CACHE_ADVICE, megabytes, room_for_copy};
 use crate::copy::choice::check_clocks;
 use crate::copy::follower::Follower;
 use crate::copy::source::{CopySource, Marking};
 use crate::copy::target::CopyTarget;
 use crate::copy::{leftovers, route};
 use crate::error::{TransferError, failed, key_text, unfit};
-use crate::functions::libraries;
 use crate::key_transfer::KeyTransfer;
-use crate::memory::{CACHE_ADVICE, megabytes, room_for_copy};
 use crate::observer::{TransferObserver, Unobserved};
 use crate::request::TransferContext;
-use crate::scan::Scan;
+use crate::server::command_calls::CommandCalls;
+use crate::server::scan::Scan;
 use crate::server::{ANSWER_TIMEOUT, ServerConn, ServerError};
+use crate::shared::functions::libraries;
 
 /// The pause between two rounds, and the longest one.
 const ROUND_PAUSE: Duration = Duration::from_millis(5);

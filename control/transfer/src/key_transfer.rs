@@ -8,13 +8,13 @@ use admin_api::moves::MoveOptions;
 use routing::BackendAddr;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::checks::memory::TransferNotes;
+use crate::checks::stray::StrayAdvice;
 use crate::error::{TransferError, key_text, unfit};
-use crate::memory::TransferNotes;
 use crate::observer::{self, ComparedKey, TransferObserver};
-use crate::rate_limiter::TransferLimits;
 use crate::request::{TransferContext, TransferRequest};
 use crate::server::{ServerConn, ServerError};
-use crate::stray::StrayAdvice;
+use crate::shared::rate_limiter::TransferLimits;
 
 /// Time limit for a PING to the target, before the source sends keys to it.
 const TARGET_TIMEOUT: Duration = Duration::from_secs(1);

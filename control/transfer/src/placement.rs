@@ -32,8 +32,8 @@ use routing::placement::{KeyLink, Placement, PlacementRule, RuleSet, UseKind};
 use routing::{BackendAddr, SlotId};
 use slog::{info, warn};
 
+use crate::checks::other_clients::OtherClients;
 use crate::confirm::{AwaitedReplicas, Side};
-use crate::other_clients::OtherClients;
 use crate::request::TransferContext;
 use crate::server::ServerError;
 pub use advice::{advise, all_split, is_ready, usage_of};

@@ -4,10 +4,25 @@
 //! the server. After a request has failed it is unknown whether the server has executed it, or will: drop
 //! the connection, and call [`ServerConn::fence`] on a new one before relying on the server's state.
 //!
+//! | file               | content                                           |
+//! |--------------------|---------------------------------------------------|
+//! | `census.rs`        | counts the keys of each slot                      |
+//! | `command_calls.rs` | whether the server has executed a command         |
+//! | `look.rs`          | searches servers for keys                         |
+//! | `modules.rs`       | the modules of the server, and its search indexes |
+//! | `monitor.rs`       | watches the server with MONITOR for a moment      |
+//! | `scan.rs`          | finds the keys of slots with SCAN                 |
+//!
 //! Bounds: [`CONNECT_TIMEOUT`] for the handshake, a limit for each request, [`REPLY_BYTES_MAX`] for a
 //! reply.
 
+pub(crate) mod census;
+pub(crate) mod command_calls;
 mod keyspace;
+pub(crate) mod look;
+pub(crate) mod modules;
+pub(crate) mod monitor;
+pub(crate) mod scan;
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -15,10 +15,10 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 pub use self::tally::Tally;
-use crate::rate_limiter::RateLimiter;
 use crate::request::TransferContext;
-use crate::scan::Scan;
+use crate::server::scan::Scan;
 use crate::server::{Questions, ServerConn, ServerError};
+use crate::shared::rate_limiter::RateLimiter;
 
 /// The questions about each key.
 const COMMANDS: [&[u8]; 3] = [b"MEMORY", b"TYPE", b"PTTL"];

@@ -14,7 +14,7 @@ use crate::copy::KeyId;
 use crate::copy::changes::{Change, described_by_table, script_refusal};
 use crate::copy::forms::FormContext;
 use crate::error::{TransferError, failed, key_text, unfit};
-use crate::functions::IMPORT_MARK;
+use crate::shared::functions::IMPORT_MARK;
 
 /// Fails for a change that a load could not repeat.
 pub(super) fn check_replayable(

@@ -7,7 +7,7 @@ use std::mem::take;
 
 use rdb::{KeyHeader, RdbFormat, ValuePart, Visitor};
 
-use crate::compare::score_bits;
+use crate::shared::compare::score_bits;
 
 /// What both sides of a comparison must have in common.
 #[derive(Clone, Copy)]

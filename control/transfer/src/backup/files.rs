@@ -20,9 +20,9 @@ use routing::placement::Placement;
 use super::check::KeyCounter;
 use super::manifest::{MANIFEST_NAME, Manifest, SavedFile};
 use super::remarks::{Remarks, Weight};
+use crate::checks::trial::is_trial_key;
 use crate::copy::changes::{framer, number};
 use crate::error::{TransferError, key_text, unfit};
-use crate::trial::is_trial_key;
 
 const READ_BYTES: u64 = 64 << 10;
 const GZIP_START: &[u8] = b"\x1f\x8b";

@@ -28,7 +28,7 @@ use crate::error::{TransferError, named};
 use crate::key_transfer::KeyTransfer;
 use crate::observer::Unobserved;
 use crate::request::TransferContext;
-use crate::scan::Scan;
+use crate::server::scan::Scan;
 use crate::server::{ANSWER_TIMEOUT, Questions, ServerConn};
 
 /// The changed keys that get their names at once.
@@ -109,7 +109,7 @@ impl KeyLoad {
         let patterns = options.patterns.clone();
         let databases = options.databases.clone();
         let route = route::only(route, move |database, key| {
-            !crate::trial::is_trial_key(key)
+            !crate::checks::trial::is_trial_key(key)
                 && (databases.is_empty() || databases.contains(&database))
                 && (patterns.is_empty()
                     || patterns.iter().any(|pattern| glob_matches(pattern, key)))
@@ -471,7 +471,7 @@ impl KeyLoad {
                     let names = found
                         .iter()
                         .filter_map(Value::as_bytes)
-                        .filter(|key| crate::trial::is_trial_key(key));
+                        .filter(|key| crate::checks::trial::is_trial_key(key));
                     conn.delete(&Vec::from_iter(names.map(<[u8]>::to_vec))).await?;
                 }
             }

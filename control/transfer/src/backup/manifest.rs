@@ -3,7 +3,7 @@
 //! Bounds: [`BYTES_MAX`].
 
 use crate::error::NamedKeys;
-use crate::modules::Modules;
+use crate::server::modules::Modules;
 use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;

@@ -7,7 +7,7 @@ use routing::SlotId;
 
 use super::manifest::Manifest;
 use super::remarks::{Remarks, Weight};
-use crate::modules::{Modules, listed};
+use crate::server::modules::{Modules, listed};
 
 impl Manifest {
     pub(super) fn modules(&self) -> Modules {

@@ -33,9 +33,9 @@ use crate::copy::link::{Content, ReplicaLink, Wanted};
 use crate::copy::source::{ServerVersion, position_in};
 use crate::error::{NamedKeys, TransferError, failed, unfit};
 use crate::key_transfer::KeyTransfer;
-use crate::modules::Modules;
 use crate::observer::Unobserved;
 use crate::request::TransferContext;
+use crate::server::modules::Modules;
 use crate::server::{ServerConn, ServerError};
 
 /// The limit for the position of a primary. Clients wait meanwhile.

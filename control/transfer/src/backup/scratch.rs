@@ -19,12 +19,12 @@ use super::changed::ChangedKeys;
 use super::digests::{DigestRules, KeyDigests, ValueDigest, hash_of};
 use super::files::{KeyFiles, SnapshotFile};
 use super::load::KeyLoad;
+use crate::checks::prepare::server_info;
 use crate::copy::link::{Content, ReplicaLink, Wanted};
 use crate::copy::source::server_time;
 use crate::error::{NamedKeys, TransferError, failed, named, unfit};
-use crate::modules::Modules;
-use crate::prepare::server_info;
 use crate::request::TransferContext;
+use crate::server::modules::Modules;
 use crate::server::{ANSWER_TIMEOUT, ServerConn};
 
 const BUCKETS: usize = 1 << 20;

@@ -10,9 +10,9 @@ use admin_api::keys::{KeyGroup, KeyLayout};
 use futures_util::future::try_join_all;
 use net::client::info_field;
 
+use crate::checks::memory::megabytes;
 use crate::error::{TransferError, unfit};
 use crate::key_transfer::KeyTransfer;
-use crate::memory::megabytes;
 use crate::observer::Unobserved;
 use crate::request::TransferContext;
 

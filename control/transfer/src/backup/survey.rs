@@ -19,15 +19,15 @@ use super::changed::{ChangedKeys, Libraries};
 use super::files::{ChangeFile, Part, SnapshotFile};
 use super::load::{Existing, KeyLoad};
 use super::remarks::{Remarks, Weight};
+use crate::checks::memory::{CACHE_ADVICE, KeyLimit, megabytes, room_for_copy};
 use crate::checks::refusal_of;
+use crate::checks::trial::staging_key;
 use crate::copy::proof::lacked_by;
 use crate::copy::{KeyId, Route};
 use crate::error::{NamedKeys, TransferError, key_text, named, unfit};
-use crate::functions::libraries;
-use crate::memory::{CACHE_ADVICE, KeyLimit, megabytes, room_for_copy};
-use crate::modules::Modules;
 use crate::server::ANSWER_TIMEOUT;
-use crate::trial::staging_key;
+use crate::server::modules::Modules;
+use crate::shared::functions::libraries;
 
 /// What a key needs on a server beyond its name and its value, and what a deadline adds.
 const KEY_OVERHEAD_BYTES: u64 = 48;

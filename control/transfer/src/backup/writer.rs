@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::changed::Stage;
 use super::load::Existing;
 
+use crate::checks::trial::staging_key;
 use crate::copy::changes::{arguments, number};
 use crate::copy::growth::Growth;
 use crate::copy::records::ValuePiece;
@@ -27,7 +28,6 @@ use crate::copy::target::CopyTarget;
 use crate::copy::{KeyId, Route, route};
 use crate::error::{NamedKeys, TransferError, failed, named, unfit};
 use crate::server::ServerConn;
-use crate::trial::staging_key;
 
 const REQUESTS_MAX: usize = 1000;
 const BYTES_MAX: usize = 128 << 10;

@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 
 use routing::BackendAddr;
 
+use crate::checks::memory::{Obstacle, TransferNotes};
 use crate::error::{TransferError, unfit};
 use crate::key_transfer::KeyTransfer;
-use crate::memory::{Obstacle, TransferNotes};
 
 const SHAPES_MAX: usize = 4;
 

@@ -9,8 +9,8 @@ use net::replica_buffer::{REPLICA_BUFFER_SETTING, ReplicaBufferLimit};
 use routing::BackendAddr;
 
 use super::source::position_in;
+use crate::checks::memory::megabytes;
 use crate::key_transfer::KeyTransfer;
-use crate::memory::megabytes;
 use crate::server::{ANSWER_TIMEOUT, ServerConn, ServerError};
 
 /// The state of a server before it was asked for a snapshot.

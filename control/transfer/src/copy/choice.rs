@@ -16,12 +16,13 @@ use net::migrate::ServerMemory;
 use tokio::time::Instant;
 
 use super::source::{CopySource, Marking, ServerVersion, server_time};
+use crate::checks::prepare::{Method, check_roles, method};
 use crate::checks::{ESTIMATE_TIME, check_databases};
+use crate::checks::{memory, stray};
 use crate::error::TransferError;
 use crate::key_transfer::KeyTransfer;
-use crate::prepare::{Method, check_roles, method};
 use crate::server::{Questions, ServerConn, ServerError};
-use crate::{functions, memory, stray};
+use crate::shared::functions;
 
 /// Deadlines are copied as they are, so keys expire earlier or later by the difference of the clocks.
 pub const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(1);

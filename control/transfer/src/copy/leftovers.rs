@@ -16,10 +16,10 @@ use slog::info;
 use tokio::time::timeout;
 
 use super::source::ServerVersion;
+use crate::checks::prepare::check_roles;
 use crate::error::{TransferError, failed};
 use crate::key_transfer::KeyTransfer;
-use crate::prepare::check_roles;
-use crate::scan::Scan;
+use crate::server::scan::Scan;
 use crate::server::{ServerConn, ServerError};
 
 /// The beginning of the name of a connection that writes a copy or deletes leftovers.

@@ -20,10 +20,10 @@ use tokio::time::Instant;
 use super::target::CopyTarget;
 use super::verify::SMALL_BYTES_MAX;
 use super::{Follower, KeyId, Route, check_reply};
-use crate::compare::{BYTES_MAX, is_in_sample};
 use crate::error::TransferError;
-use crate::scan::Scan;
+use crate::server::scan::Scan;
 use crate::server::{ANSWER_TIMEOUT, Questions, ServerConn, ServerError};
+use crate::shared::compare::{BYTES_MAX, is_in_sample};
 
 /// How long servers are scanned before the next changes are applied.
 const FOLLOW_PERIOD: Duration = Duration::from_millis(100);

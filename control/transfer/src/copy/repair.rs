@@ -25,10 +25,10 @@ use super::replay::Replay;
 use super::source::{CopySource, Series, time_of};
 use super::values::{ValueWriter, refusal};
 use super::{Follower, KeyId, check_reply};
+use crate::checks::trial::staging_key;
 use crate::error::{TransferError, failed, key_text, unfit};
-use crate::scan::sizes;
 use crate::server::Questions;
-use crate::trial::staging_key;
+use crate::server::scan::sizes;
 
 const READS_MAX: usize = 100;
 const BYTES_MAX: u64 = 1 << 20;

@@ -19,12 +19,13 @@ use super::growth::Growth;
 use super::leftovers::owner::SwitchMark;
 use super::records::ValuePiece;
 use super::source::ServerVersion;
+use crate::checks::memory;
+use crate::checks::memory::KeyLimit;
 use crate::confirm::{ReadReplicas, Replicated, Side, Unconfirmed};
 use crate::error::{TransferError, failed, named, unfit};
 use crate::key_transfer::KeyTransfer;
-use crate::memory::KeyLimit;
 use crate::server::{Questions, ServerConn, ServerError};
-use crate::{functions, memory};
+use crate::shared::functions;
 
 /// The period of the checks. It also keeps the connection from being idle.
 const CHECK_PERIOD: Duration = Duration::from_millis(500);

@@ -30,7 +30,7 @@ use super::repair::{KEY_BYTES_MAX, ask};
 use super::source::position_in;
 use super::{Follower, KeyId};
 use crate::error::{TransferError, failed, key_text};
-use crate::scan::{Scan, sizes};
+use crate::server::scan::{Scan, sizes};
 use crate::server::{ANSWER_TIMEOUT, Questions, ServerError};
 
 const REPORTED_BYTES_MAX: usize = 64 << 20;

@@ -19,11 +19,11 @@ use tokio::time::Instant;
 use super::choice::CLOCK_DIFFERENCE_MAX;
 use super::expiry::Expiring;
 use super::{Follower, KeyId};
-use crate::compare::{BYTES_MAX, COMPARED_TYPES, details, fingerprints};
 use crate::error::{TransferError, failed, key_text, unfit};
 use crate::observer::ComparedKey;
-use crate::scan::{lengths, sizes};
+use crate::server::scan::{lengths, sizes};
 use crate::server::{Questions, ServerConn, ServerError};
+use crate::shared::compare::{BYTES_MAX, COMPARED_TYPES, details, fingerprints};
 
 const KEYS_MAX: usize = 256;
 

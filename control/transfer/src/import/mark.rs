@@ -12,9 +12,9 @@ use routing::BackendAddr;
 use super::ImportTargets;
 use crate::confirm::{AwaitedReplicas, await_replicas};
 use crate::error::TransferError;
-use crate::functions::{IMPORT_MARK, list};
 use crate::request::TransferContext;
 use crate::server::{ANSWER_TIMEOUT, ServerConn, ServerError};
+use crate::shared::functions::{IMPORT_MARK, list};
 
 /// How long the end of an import waits for replicas to lose the mark.
 const REPLICA_TIME_MAX: Duration = Duration::from_secs(5);

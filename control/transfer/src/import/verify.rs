@@ -15,8 +15,8 @@ use crate::copy::KeyId;
 use crate::copy::proof::lacked_by;
 use crate::copy::verify::{Depth, Verdict};
 use crate::error::{TransferError, failed, named};
-use crate::functions::libraries;
-use crate::scan::Scan;
+use crate::server::scan::Scan;
+use crate::shared::functions::libraries;
 
 const LOOKS: usize = 3;
 const LOOK_PAUSE: Duration = Duration::from_millis(10);

@@ -5,9 +5,9 @@ use net::client::info_field;
 use net::migrate::ServerMemory;
 
 use crate::copy::source::ServerVersion;
-use crate::functions::list;
-use crate::modules::{Modules, listed};
+use crate::server::modules::{Modules, listed};
 use crate::server::{ServerConn, ServerError};
+use crate::shared::functions::list;
 
 /// The warnings about a source that is followed in this way.
 pub(super) async fn warnings(

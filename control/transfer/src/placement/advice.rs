@@ -16,10 +16,10 @@ use tokio::time::timeout;
 
 use super::traffic::watch;
 use super::{ProxyReports, SlotPrimaries, on_each};
-use crate::other_clients::OtherClients;
+use crate::checks::other_clients::OtherClients;
 use crate::request::TransferContext;
-use crate::scan::{Scan, extrapolate};
 use crate::server::ServerError;
+use crate::server::scan::{Scan, extrapolate};
 
 const SAMPLE_KEYS: usize = 10_000;
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -20,14 +20,14 @@ use tokio::time::{Instant, sleep};
 
 use super::RuleChange;
 use super::search::{Goal, Misplaced, Route};
-use crate::compare::fingerprints;
+use crate::checks::trial::staging_key;
 use crate::confirm::{ReadReplicas, Replicated, Side, await_replicas};
 use crate::copy::source::{ServerVersion, server_time};
 use crate::copy::values::requests_for;
 use crate::error::key_text;
-use crate::scan::sizes;
+use crate::server::scan::sizes;
 use crate::server::{Questions, ServerConn, ServerError};
-use crate::trial::staging_key;
+use crate::shared::compare::fingerprints;
 
 const BATCH_KEYS_MAX: usize = 500;
 const BATCH_BYTES: usize = 2 << 20;

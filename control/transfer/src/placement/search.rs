@@ -17,8 +17,8 @@ use tokio::time::Instant;
 use super::{RuleChange, SlotPrimaries, on_each};
 use crate::error::{key_text, named};
 use crate::request::TransferContext;
-use crate::scan::{Scan, extrapolate};
 use crate::server::ServerError;
+use crate::server::scan::{Scan, extrapolate};
 
 /// The memory for names, each with [`NAME_OVERHEAD`]: enough for some million keys.
 const NAME_BYTES_MAX: usize = 384 << 20;

@@ -1,6 +1,6 @@
 //! Watches a server with MONITOR for a moment, for the shares of requests and for further calls of scripts.
 //!
-//! Bounds: [`WATCH_TIME`], and those of `monitor.rs`.
+//! Bounds: [`WATCH_TIME`], and those of `server/monitor.rs`.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use net::ClientError;
 use routing::BackendAddr;
 use routing::placement::{KeyLinks, StoredKey};
 
-use crate::monitor;
 use crate::request::TransferContext;
+use crate::server::monitor;
 
 const WATCH_TIME: Duration = Duration::from_secs(2);
 

@@ -11,12 +11,12 @@ use net::client::info_field;
 use serde::{Deserialize, Serialize};
 
 use super::Leftovers;
-use crate::compare::first_without_copy;
 use crate::copy::proof::lacked_by;
 use crate::error::{TransferError, key_text};
 use crate::key_transfer::KeyTransfer;
-use crate::scan::Scan;
+use crate::server::scan::Scan;
 use crate::server::{ServerConn, ServerError};
+use crate::shared::compare::first_without_copy;
 
 /// How many keys of each database a sample has.
 const SAMPLE_KEYS: usize = 100;

@@ -1,11 +1,14 @@
 //! The steps of a transfer whose keys move one by one, in the order in which a driver calls them.
 
+use crate::checks;
+use crate::checks::prepare::{self, Method};
+use crate::checks::stray;
 use crate::error::TransferError;
 use crate::key_transfer::KeyTransfer;
-use crate::look::{self, count_keys};
-use crate::prepare::{self, Method};
+use crate::one_by_one::{bulk, codis};
 use crate::request::{Prepared, Remaining, TransferRequest, Transferred};
-use crate::{bulk, checks, codis, functions, stray};
+use crate::server::look::{self, count_keys};
+use crate::shared::functions;
 
 impl KeyTransfer {
     /// Checks both servers before slots are locked. Copies functions to the target, and deletes its stray keys

@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use crate::error::TransferError;
 use crate::key_transfer::KeyTransfer;
 use crate::request::{Remaining, TransferContext};
-use crate::scan::{Scan, extrapolate, sizes};
 use crate::server::ServerError;
+use crate::server::scan::{Scan, extrapolate, sizes};
 
 /// Searches the source for keys of the slots, in all databases.
 pub(crate) async fn check_source(transfer: &KeyTransfer) -> Result<Remaining, ServerError> {

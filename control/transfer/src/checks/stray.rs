@@ -16,15 +16,16 @@ use admin_api::moves::{KEY_LOSS_ADVICE, StrayKeys};
 use slog::{info, warn};
 use tokio::time::timeout;
 
-use crate::census::KeyCount;
-use crate::compare::Counterpart;
+use crate::checks::memory::ObstacleKind;
+use crate::checks::prepare;
 use crate::copy::leftovers;
 use crate::error::{TransferError, key_text};
 use crate::key_transfer::KeyTransfer;
-use crate::memory::ObstacleKind;
-use crate::scan::Scan;
+use crate::server::census::KeyCount;
+use crate::server::scan::Scan;
 use crate::server::{ServerConn, ServerError};
-use crate::{compare, prepare};
+use crate::shared::compare;
+use crate::shared::compare::Counterpart;
 
 /// Stray keys to list in the error.
 const NAMED_MAX: usize = 5;

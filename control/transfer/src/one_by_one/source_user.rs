@@ -10,8 +10,8 @@ use net::migrate::{SOURCE_USER_PREFIX, source_user};
 use resp::value::Value;
 use routing::BackendAddr;
 
+use crate::checks::migrate_command;
 use crate::error::TransferError;
-use crate::migrate_command;
 use crate::server::{CredentialsOf, ServerConn, ServerError};
 
 /// The user of a source on a target.

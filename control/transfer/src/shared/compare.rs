@@ -15,7 +15,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use resp::value::Value;
 
-use crate::scan::sizes;
+use crate::server::scan::sizes;
 use crate::server::{Questions, ServerConn, ServerError};
 
 /// Larger keys are not compared, because reading them would block the server.

@@ -11,8 +11,8 @@ use tokio::time::timeout;
 
 use crate::error::TransferError;
 use crate::request::TransferContext;
-use crate::scan::Scan;
 use crate::server::ServerError;
+use crate::server::scan::Scan;
 
 /// A number of keys. Its text is `12 keys`, or `at least 12 keys`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

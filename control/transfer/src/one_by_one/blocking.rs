@@ -12,7 +12,7 @@ use net::migrate::ServerMemory;
 
 use crate::error::TransferError;
 use crate::key_transfer::KeyTransfer;
-use crate::scan::{Scan, sizes};
+use crate::server::scan::{Scan, sizes};
 
 /// Smaller keys move in a fraction of a second, also on a busy machine.
 const BYTES_MIN: u64 = 5 << 20;

@@ -13,8 +13,8 @@ use std::time::Duration;
 use resp::value::Value;
 use tokio::time::Instant;
 
+use crate::checks::memory;
 use crate::key_transfer::KeyTransfer;
-use crate::memory;
 use crate::request::Transferred;
 use crate::server::{ServerConn, ServerError};
 

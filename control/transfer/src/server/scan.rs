@@ -9,8 +9,8 @@ use net::probe::Database;
 use resp::value::Value;
 use routing::placement::Placement;
 
+use crate::checks::trial::is_trial_key;
 use crate::server::{Questions, ServerConn, ServerError};
-use crate::trial::is_trial_key;
 
 /// Keys per SCAN. The server is busy with them for less than a millisecond.
 const SCAN_COUNT: u64 = 1000;

@@ -14,7 +14,7 @@
 //! both servers, or on the target alone. No client has written to a key that is on both, because
 //! requests move their keys first. So after a failure, all keys are searched and moved again.
 //!
-//! Before each MIGRATE, the target must have room for the keys (`memory.rs`), and has accepted their database. If the SELECT
+//! Before each MIGRATE, the target must have room for the keys (`checks/memory.rs`), and has accepted their database. If the SELECT
 //! of a MIGRATE failed, the keys would arrive in another database, where they would count as newer than those of the source.
 //!
 //! If replicas of the target have to confirm the keys, the source copies them first, and deletes them afterwards.
@@ -31,18 +31,18 @@ use resp::value::Value;
 use slog::warn;
 use tokio::time::Instant;
 
-use crate::batch_size::BatchSize;
-use crate::compare;
+use crate::checks::memory::{self, KeyLimit};
 use crate::confirm::Side;
 use crate::copy::source::ServerVersion;
 use crate::error::key_text;
-use crate::functions;
 use crate::key_transfer::KeyTransfer;
-use crate::memory::{self, KeyLimit};
 use crate::observer::ComparedKey;
+use crate::one_by_one::batch_size::BatchSize;
 use crate::request::Transferred;
-use crate::scan::{Scan, sizes};
+use crate::server::scan::{Scan, sizes};
 use crate::server::{Questions, ServerConn, ServerError};
+use crate::shared::compare;
+use crate::shared::functions;
 
 /// How long MIGRATE may make no progress, in milliseconds.
 const TIMEOUT_MS: u64 = 1000;

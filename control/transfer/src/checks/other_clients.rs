@@ -9,7 +9,7 @@
 //! | any other                                               | if it reads or writes values  |
 //! | one that is only kept alive with PING                   | as uncertain                  |
 //!
-//! Bounds: [`WATCH_TIME`] and those of `monitor.rs`; [`SEARCH_TIMEOUT`]; [`CLIENTS_MAX`] results for a server.
+//! Bounds: [`WATCH_TIME`] and those of `server/monitor.rs`; [`SEARCH_TIMEOUT`]; [`CLIENTS_MAX`] results for a server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,9 +22,9 @@ use routing::BackendAddr;
 use tokio::time::timeout;
 
 use crate::copy::command_table;
-use crate::monitor;
 use crate::request::TransferContext;
 use crate::server::ServerError;
+use crate::server::monitor;
 
 const WATCH_TIME: Duration = Duration::from_millis(200);
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);

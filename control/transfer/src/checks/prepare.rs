@@ -5,9 +5,9 @@ use net::Credentials;
 use net::client::{PROXY_FIELD, info_field};
 use routing::BackendAddr;
 
+use crate::checks::migrate_command;
 use crate::error::TransferError;
 use crate::key_transfer::KeyTransfer;
-use crate::migrate_command;
 use crate::request::TransferRequest;
 use crate::server::{ServerConn, ServerError};
 

@@ -19,13 +19,13 @@ use routing::BackendAddr;
 use slog::warn;
 use tokio::time::Instant;
 
-use crate::blocking::BlockingKeys;
 use crate::copy::attempts::CopyAttempts;
 use crate::error::key_text;
-use crate::functions::Libraries;
 use crate::key_transfer::KeyTransfer;
-use crate::scan::{Scan, extrapolate, sizes};
+use crate::one_by_one::blocking::BlockingKeys;
+use crate::server::scan::{Scan, extrapolate, sizes};
 use crate::server::{ANSWER_TIMEOUT, Questions, ServerConn, ServerError};
+use crate::shared::functions::Libraries;
 
 /// What a key needs in the tables of a server, beyond its `MEMORY USAGE`.
 const KEY_OVERHEAD_BYTES: u64 = 16;
