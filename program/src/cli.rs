@@ -211,7 +211,8 @@ pub(crate) struct ProxyArgs {
     pub(crate) servers: Vec<String>,
     #[arg(
         long, value_name = "NODE", num_args = 1.., conflicts_with = "servers",
-        help = "Nodes of a Redis or Valkey Cluster, in the same form. One is sufficient: the proxy finds\n\
+        help = "Nodes of a Redis or Valkey Cluster, in the same form. One is sufficient: the \
+            proxy finds\n\
                 the others. Prefer the setting `cluster` or KEYWAY_CLUSTER for passwords"
     )]
     pub(crate) cluster: Vec<String>,
@@ -220,7 +221,9 @@ pub(crate) struct ProxyArgs {
     pub(crate) fillslots: Option<PathBuf>,
     /// Dashboards that assign the slots, separated by commas; the proxy waits for one of them
     #[arg(
-        long, value_name = "ADDR", conflicts_with_all = ["servers", "cluster", "fillslots", "filesystem"],
+        long,
+        value_name = "ADDR",
+        conflicts_with_all = ["servers", "cluster", "fillslots", "filesystem"],
         value_delimiter = ',',
         value_parser = values::dashboard
     )]
@@ -371,14 +374,18 @@ pub(crate) struct StoredDashboardArgs {
     /// etcd (version 3) with the address of the dashboard, `host:port,host:port`
     #[arg(
         long, value_name = "ADDRS", value_parser = values::etcd,
-        conflicts_with_all = ["servers", "cluster", "fillslots", "dashboard", "filesystem", "zookeeper"]
+        conflicts_with_all = [
+            "servers", "cluster", "fillslots", "dashboard", "filesystem", "zookeeper",
+        ]
     )]
     pub(crate) etcd: Option<String>,
     /// `user:password` for that etcd
     #[arg(
         long, value_name = "AUTH", value_parser = NonEmptyStringValueParser::new(),
         requires = "etcd",
-        conflicts_with_all = ["servers", "cluster", "fillslots", "dashboard", "filesystem", "zookeeper"]
+        conflicts_with_all = [
+            "servers", "cluster", "fillslots", "dashboard", "filesystem", "zookeeper",
+        ]
     )]
     pub(crate) etcd_auth: Option<String>,
 }
@@ -415,7 +422,12 @@ pub(crate) struct SettingArgs {
     #[arg(long, value_name = "ADDR", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) admin: Option<String>,
     /// Number of worker threads; 0: one per core [default: 0]
-    #[arg(long, value_name = "N", visible_aliases = ["ncpu", "cpu"], value_parser = NonEmptyStringValueParser::new())]
+    #[arg(
+        long,
+        value_name = "N",
+        visible_aliases = ["ncpu", "cpu"],
+        value_parser = NonEmptyStringValueParser::new()
+    )]
     pub(crate) workers: Option<String>,
     #[command(flatten)]
     pub(crate) logs: LogArgs,

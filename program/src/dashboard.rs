@@ -150,7 +150,7 @@ fn directory(config: &DashboardConfig) -> anyhow::Result<std::path::PathBuf> {
     path.context("find a directory for the product: set `state_dir` or $HOME")
 }
 
-/// The same, with the directory from which the product may have to move.
+/// The directory of the product, together with the one from which the product may have to move.
 pub(crate) fn relocation(config: &DashboardConfig) -> anyhow::Result<Relocation> {
     Ok(Relocation {
         product_name: config.product_name.clone(),

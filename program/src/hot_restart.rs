@@ -108,7 +108,7 @@ enum Answer {
     Slots(Box<TakenSlots>),
     /// With the socket of the client, and its unprocessed bytes.
     Client(HandedState),
-    /// The same for a client to which the old process still writes.
+    /// Like [`Self::Client`], for a client to which the old process still writes.
     Subscriber { state: HandedState, subscriptions: HandedSubscriptions },
     /// The old process writes no more to a subscriber, or keeps it.
     Released { id: u64, is_released: bool },

@@ -25,7 +25,7 @@ use crate::hot_restart::detach;
 use crate::process::output;
 use crate::process::output::Failure;
 
-/// The same exit status as for an invalid command line.
+/// The exit status for invalid settings. An invalid command line has this status too.
 const STATUS_INVALID_SETTINGS: u8 = 2;
 
 /// Other programs that a link to this program can replace, and the commands that do their work.

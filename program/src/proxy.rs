@@ -70,10 +70,7 @@ pub(crate) fn run(
     log_panics(log.clone());
     crate::process::runtime::block_on(async {
         let progress = start_process_tasks(log_file, &log)?;
-        let old = match replaces {
-            true => OldProcess::find(&config, &log).await?,
-            false => None,
-        };
+        let old = if replaces { OldProcess::find(&config, &log).await? } else { None };
         let host = Host::Single { dashboard, old, progress: progress.clone(), banner: None };
         Box::pin(serve(config, inputs, host, log, level)).await?;
         Ok(progress)
@@ -102,10 +99,13 @@ pub(crate) async fn serve(
     log: Logger,
     log_level: LevelHandle,
 ) -> anyhow::Result<()> {
-    let (mut signals, progress, product) = (Signals::new()?, host.progress(), host.banner());
+    let mut signals = Signals::new()?;
+    let progress = host.progress();
+    let product = host.banner();
     let (dashboard, mut old, sockets, host) = host.parts();
     // Without slots, the proxy waits for a dashboard.
-    let (source, is_managed) = (slots.source(), slots.source() == SlotsSource::Dashboard);
+    let source = slots.source();
+    let is_managed = slots.source() == SlotsSource::Dashboard;
     let (mut settings, given) = slots.apply(config, security)?;
     let (mut start, backends) =
         choose_slots(&settings, source, given, old.as_mut(), host.as_ref(), &log).await?;
@@ -113,31 +113,36 @@ pub(crate) async fn serve(
     let config = settings.config.clone();
     let listeners = Listeners::open(&config, old.as_ref(), sockets, &log).await?;
     let mut _pidfile = create_pidfile(&config, old.as_ref())?;
-    let ((client_addr, admin_addr), state) = (listeners.addrs()?, start.state.as_ref());
+    let (client_addr, admin_addr) = listeners.addrs()?;
+    let state = start.state.as_ref();
     let duplicate = || Handed::duplicate(&listeners, &config, state, old.as_ref(), &log);
     let handed = host.is_none().then(duplicate).transpose()?;
     let clients = client_socket(listeners.clients, client_addr, &config, host.as_ref())?;
     if old.is_none() {
         start.save(&log)?;
     }
-    let (is_saved, unused) = (start.is_saved, std::mem::take(&mut start.unused));
+    let is_saved = start.is_saved;
+    let unused = std::mem::take(&mut start.unused);
     let state_dir = start.state.as_ref().map(|state| state.path().to_owned());
     let (shared, records) = shared_state(settings, client_addr, state_dir.as_deref(), &log)?;
-    host.iter().for_each(|host| host.inherit(&shared));
+    if let Some(host) = &host {
+        host.inherit(&shared);
+    }
     warn_about_open_access(&shared.settings, admin_addr, is_managed, &log);
     let identity = Identity::of(&config, client_addr, admin_addr).await?;
     let model = name_connections(&shared, &identity);
     let admin = AdminParts { socket: listeners.admin.into_std()?, identity, log_level };
     let online = if is_managed { Online::Later } else { Online::AfterMoves };
     let mut launch = Launch::new(start, online, dashboard.is_some());
-    let list = state_dir.as_deref().filter(|_| dashboard.is_some());
+    let list = if dashboard.is_some() { state_dir.as_deref() } else { None };
     launch.registration.set_former_processes(processes::ended(list, &model, old.is_some(), &log));
     let registrar = Registrar::new(dashboard, &model, &launch.registration, &shared, &log);
     let taken = match &mut old {
         Some(old) => Some(old.take_slots(source, &backends, &mut launch, &shared).await?),
         None => None,
     };
-    let (table, sockets) = (launch.table.clone(), (clients, listeners.others));
+    let table = launch.table.clone();
+    let sockets = (clients, listeners.others);
     let proxy = Proxy::start(Arc::clone(&shared), launch, sockets, admin, &log).await?;
     if let (Some(old), Some(taken)) = (old, taken) {
         _pidfile = config.pidfile.as_deref().and_then(|path| replace_pidfile(path, &log));
@@ -159,7 +164,8 @@ pub(crate) async fn serve(
         state_dir: state_dir.as_deref(),
     };
     announce(&banner, host.is_none(), &model.token, &shared, &log);
-    let replaceable = handed.map(|it| proxy.replaceable(it, state_dir, &shared, progress.clone()));
+    let replaceable =
+        handed.map(|handed| proxy.replaceable(handed, state_dir, &shared, progress.clone()));
     let replacement = Replacement::of(host, replaceable, &shared, &proxy);
     let parts = (proxy, records);
     Box::pin(run_to_end(parts, registrar, replacement, &mut signals, &progress, &shared, &log))
@@ -239,7 +245,9 @@ async fn run_to_end(
         signals.again().await;
     };
     Box::pin(stop(proxy, successor, &registrar, deadline, again, log)).await?;
-    if let Some(file) = records.filter(|_| !is_replaced) {
+    if let Some(file) = records
+        && !is_replaced
+    {
         file.close().await;
     }
     failure.map_or(Ok(()), Err)
@@ -260,7 +268,10 @@ fn announce(banner: &Banner<'_>, is_single: bool, token: &str, shared: &Shared, 
 /// Creates the pidfile, unless this process replaces another one. Call it after the ports are bound: without
 /// them, the proxy must not replace the pidfile of another one.
 fn create_pidfile(config: &Config, old: Option<&OldProcess>) -> anyhow::Result<Option<PidFile>> {
-    config.pidfile.as_deref().filter(|_| old.is_none()).map(PidFile::create).transpose()
+    if old.is_some() {
+        return Ok(None);
+    }
+    config.pidfile.as_deref().map(PidFile::create).transpose()
 }
 
 /// The proxy already serves clients, so an error does not end it.

@@ -76,18 +76,29 @@ pub(crate) fn run(
             Place::Directory(_) | Place::Filesystem(_) => Source::Dashboards(vec![page]),
         });
         let host = Host::Single { dashboard, old, progress: progress.clone(), banner };
-        let (state_dir, listen) = (served.proxy.state_dir.clone(), &served.dashboard.admin_addr);
+        let state_dir = served.proxy.state_dir.clone();
+        let listen = &served.dashboard.admin_addr;
         let supervised = async {
             progress.alone().await;
             if let config::StatePath::Directory(dir) = state_dir
                 && let Err(error) = std::fs::write(dir.join(checks::DASHBOARD_FILE), listen)
             {
-                slog::warn!(log, "the address of the dashboard is not saved, which a hot restart needs"; "error" => %error);
+                slog::warn!(
+                    log,
+                    "the address of the dashboard is not saved, which a hot restart needs";
+                    "error" => %error
+                );
             }
             child.keep_running(listen).await
         };
         let result = tokio::select! {
-            result = Box::pin(proxy::serve(served.proxy, (Slots::Offline, security), host, log.clone(), level)) => result,
+            result = Box::pin(proxy::serve(
+                served.proxy,
+                (Slots::Offline, security),
+                host,
+                log.clone(),
+                level,
+            )) => result,
             never = supervised => match never {},
         };
         // ORDER: the proxy has signed off.

@@ -122,7 +122,11 @@ fn ignore_signals(log: Logger) -> std::io::Result<impl Future<Output = ()>> {
     let mut ignored = signal(SignalKind::user_defined1())?;
     Ok(async move {
         while ignored.recv().await.is_some() {
-            warn!(log, "signal ignored: send SIGUSR2 to replace the process"; "signal" => "SIGUSR1");
+            warn!(
+                log,
+                "signal ignored: send SIGUSR2 to replace the process";
+                "signal" => "SIGUSR1"
+            );
         }
     })
 }
@@ -130,7 +134,11 @@ fn ignore_signals(log: Logger) -> std::io::Result<impl Future<Output = ()>> {
 /// Warns if other machines can stop the services without a password.
 fn warn_about_open_admin_api(bootstrap: &Bootstrap, config: &Config, log: &Logger) {
     if config.is_admin_open() && !bootstrap.admin.ip.is_loopback() {
-        warn!(log, "anyone who can connect to `admin.bind` can stop the services: set KEYWAY_ADMIN_AUTH, \
-            or let a firewall protect the address"; "admin" => settings::text(bootstrap.admin));
+        warn!(
+            log,
+            "anyone who can connect to `admin.bind` can stop the services: set KEYWAY_ADMIN_AUTH, \
+             or let a firewall protect the address";
+            "admin" => settings::text(bootstrap.admin)
+        );
     }
 }

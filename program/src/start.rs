@@ -58,8 +58,9 @@ pub(crate) enum RefusedStart {
     },
     /// Both the slot file and the saved slots have changed.
     #[error(
-        "the slot file has changed since the first start, but slots have also changed while the proxy was \
-         running\nto use the saved slots, start with them:\n  keyway proxy --fillslots \"{0}/slots.json\"\n\
+        "the slot file has changed since the first start, but slots have also changed while the \
+         proxy was running\nto use the saved slots, start with them:\n  keyway proxy --fillslots \
+         \"{0}/slots.json\"\n\
          to use the slot file, delete the saved slots:\n  rm \"{0}\"/*.json", dir.display()
     )]
     ChangedFile {
@@ -68,9 +69,11 @@ pub(crate) enum RefusedStart {
     },
     /// A dashboard may have migrated slots since the proxy of a directory has stopped.
     #[error(
-        "the proxy of `{0}` has joined a dashboard, so its saved slots may be outdated and clients could miss \
-         keys\nstart without servers, and with the dashboard:\n  keyway proxy --dashboard {dashboard}\n\
-         to leave the dashboard permanently, and use the last slots that it has sent:\n  rm \"{0}/{JOINED_FILE}\"",
+        "the proxy of `{0}` has joined a dashboard, so its saved slots may be outdated and \
+         clients could miss keys\nstart without servers, and with the dashboard:\n  keyway proxy \
+         --dashboard {dashboard}\n\
+         to leave the dashboard permanently, and use the last slots that it has sent:\n  rm \
+         \"{0}/{JOINED_FILE}\"",
         dir.display()
     )]
     Joined {
@@ -151,7 +154,10 @@ impl Start {
         let servers = primaries(&given);
         let joined = place.path().map(read_joined).transpose()?.flatten();
         // The process that this one replaces has the current slots, and passes its registration on.
-        if let Some(joined) = joined.as_ref().filter(|_| source != Source::Dashboard && !replaces) {
+        if source != Source::Dashboard
+            && !replaces
+            && let Some(joined) = &joined
+        {
             return Err(RefusedStart::joined(dir, joined).into());
         }
         let first = saved.first.clone();
@@ -169,7 +175,8 @@ impl Start {
         if first_rules.iter().any(|rule| !table.rules().rules.contains(rule)) {
             warn!(
                 log,
-                "the given placement rules only apply to a first start: use `keyway admin placement add`"
+                "the given placement rules only apply to a first start: use `keyway admin \
+                 placement add`"
             );
         }
         if !replaces && matches!(source, Source::Servers | Source::File) {
@@ -183,7 +190,11 @@ impl Start {
                 "state_dir" => %dir.display());
         }
         for addr in &unused {
-            info!(log, "backend has no slots: `keyway admin slots move` adds some"; "backend" => %addr);
+            info!(
+                log,
+                "backend has no slots: `keyway admin slots move` adds some";
+                "backend" => %addr
+            );
         }
         let is_checked = true;
         Ok(Self {
@@ -217,7 +228,10 @@ impl Start {
     /// Saves the slots of a first start.
     pub(crate) fn save(&mut self, log: &Logger) -> anyhow::Result<()> {
         let is_first = !self.is_saved && self.source != Source::Dashboard;
-        let Some(state) = self.state.as_ref().filter(|_| is_first) else { return Ok(()) };
+        if !is_first {
+            return Ok(());
+        }
+        let Some(state) = &self.state else { return Ok(()) };
         match (state.save_first(&self.table, self.is_checked), &self.place) {
             (Err(error), Place::Default(path)) => {
                 warn_unusable(path, &error, log);
@@ -269,8 +283,13 @@ fn open(place: &Place, log: &Logger) -> anyhow::Result<(Option<State>, SavedSlot
 }
 
 fn warn_unusable(path: &Path, error: &anyhow::Error, log: &Logger) {
-    warn!(log, "the default `state_dir` cannot be used: slot updates are lost after a restart, and this proxy \
-        cannot migrate slots"; "path" => %path.display(), "error" => format!("{error:#}"));
+    warn!(
+        log,
+        "the default `state_dir` cannot be used: slot updates are lost after a restart, and this \
+         proxy cannot migrate slots";
+        "path" => %path.display(),
+        "error" => format!("{error:#}")
+    );
 }
 
 /// Returns the saved slots, or `None` if the given ones have to be used. See the module.
@@ -281,9 +300,10 @@ fn choose(
     dir: &Path,
 ) -> Result<Option<SlotTable>, RefusedStart> {
     let Some(current) = saved.current else { return Ok(None) };
-    let Some(first) = saved.first.filter(|_| source != Source::Dashboard) else {
+    if source == Source::Dashboard {
         return Ok(Some(current));
-    };
+    }
+    let Some(first) = saved.first else { return Ok(Some(current)) };
     if is_same(given, &first) || is_same(given, &current) {
         return Ok(Some(current));
     }

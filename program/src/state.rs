@@ -94,8 +94,10 @@ impl State {
 
     fn new(dir: StateDir) -> Self {
         // The start reports a damaged file.
-        let is_managed =
-            read_joined(dir.path()).ok().flatten().is_some_and(|it| !it.dashboard.is_empty());
+        let is_managed = read_joined(dir.path())
+            .ok()
+            .flatten()
+            .is_some_and(|joined| !joined.dashboard.is_empty());
         Self { dir, is_managed: Arc::new(is_managed.into()), writer: Arc::default() }
     }
 
@@ -141,33 +143,39 @@ impl State {
 
     /// Returns the function that says why slots are not saved.
     pub(crate) fn disk_problem(&self) -> DiskProblem {
-        let (writer, dir) = (Arc::clone(&self.writer), self.path().display().to_string());
+        let writer = Arc::clone(&self.writer);
+        let dir = self.path().display().to_string();
         Arc::new(move || {
             let cause = writer.problem()?;
             Some(format!(
-                "its slots are not saved on the disk of {dir} ({cause}). It serves clients, but could not restore a lost store"
+                "its slots are not saved on the disk of {dir} ({cause}). It serves clients, but \
+                 could not restore a lost store"
             ))
         })
     }
 
     /// Returns the function that saves the registration.
     pub(crate) fn save_joined(&self) -> SaveJoined {
-        let (write, writer, is_managed) =
-            (self.write_joined(), Arc::clone(&self.writer), Arc::clone(&self.is_managed));
+        let write = self.write_joined();
+        let writer = Arc::clone(&self.writer);
+        let is_managed = Arc::clone(&self.is_managed);
         Arc::new(move |joined| {
             if joined.dashboard.is_empty() {
                 return write(joined);
             }
             is_managed.store(true, Ordering::Relaxed);
-            let (write, joined) = (Arc::clone(&write), joined.clone());
+            let write = Arc::clone(&write);
+            let joined = joined.clone();
             writer.save(StateFile::Generation, Box::new(move || write(&joined)))
         })
     }
 
     /// The first write moves the old slots away.
     fn write_joined(&self) -> SaveJoined {
-        let (path, slots) = (self.dir.file(JOINED_FILE), self.slots_file());
-        let (old_slots, saving) = (self.dir.file(OLD_SLOTS_FILE), Mutex::new(()));
+        let path = self.dir.file(JOINED_FILE);
+        let slots = self.slots_file();
+        let old_slots = self.dir.file(OLD_SLOTS_FILE);
+        let saving = Mutex::new(());
         Arc::new(move |joined| {
             let _saving = saving.lock().unwrap_or_else(PoisonError::into_inner);
             let is_first = !path.try_exists()?;
@@ -185,14 +193,16 @@ impl State {
 
     /// Returns the function that saves a table.
     pub(crate) fn save_slots(&self) -> SaveSlots {
-        let (write, writer, is_managed) =
-            (self.write_slots(), Arc::clone(&self.writer), Arc::clone(&self.is_managed));
+        let write = self.write_slots();
+        let writer = Arc::clone(&self.writer);
+        let is_managed = Arc::clone(&self.is_managed);
         Arc::new(move |table| {
             // Other proxies rely on a saved lock.
             if !is_managed.load(Ordering::Relaxed) || table.locks().iter().any(SlotLock::is_open) {
                 return write(table);
             }
-            let (write, table) = (Arc::clone(&write), table.clone());
+            let write = Arc::clone(&write);
+            let table = table.clone();
             writer.save(StateFile::Slots, Box::new(move || write(&table)))
         })
     }
@@ -338,7 +348,8 @@ struct SavedLock {
 
 impl SavedState {
     pub(crate) fn of(table: &SlotTable) -> Self {
-        let (slots, locks) = (assigned(table), table.locks().iter().map(SavedLock::of).collect());
+        let slots = assigned(table);
+        let locks = table.locks().iter().map(SavedLock::of).collect();
         match table.rules().clone() {
             rules if rules.is_empty() => {
                 Self { slots, locks: PlainLocks::List(locks), placement: None }
@@ -368,7 +379,9 @@ impl SavedState {
         let mut table = SlotTable::offline_in(key_space);
         table.fill(epoch, slots)?;
         table.set_locks(locks);
-        table.set_rules(self.placement.as_ref().map(|it| it.rules.clone()).unwrap_or_default());
+        table.set_rules(
+            self.placement.as_ref().map(|placement| placement.rules.clone()).unwrap_or_default(),
+        );
         Ok(table)
     }
 }

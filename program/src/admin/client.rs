@@ -88,7 +88,7 @@ fn text(addr: &str, body: Result<Bytes, ApiError>) -> Result<String> {
     String::from_utf8(body.into()).map_err(|_| failure(addr, &ApiError::Body, false))
 }
 
-/// The same for a request that changes something.
+/// Like [`text`], for a request that changes something.
 fn outcome(addr: &str, body: Result<Bytes, ApiError>) -> Result<String> {
     text(addr, Ok(body.map_err(|error| failure(addr, &error, true))?))
 }

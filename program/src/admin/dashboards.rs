@@ -11,8 +11,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The dashboard that answers first; one without a leader delays its answer. If none does, the first of the list.
 pub(crate) async fn choose_dashboard(addrs: &[String]) -> Option<String> {
+    // With one dashboard there is nothing to choose, so it is not asked.
+    let candidates = if addrs.len() > 1 { addrs } else { &[] };
     let mut questions = JoinSet::new();
-    for addr in addrs.iter().filter(|_| addrs.len() > 1).cloned() {
+    for addr in candidates.iter().cloned() {
         questions.spawn_local(async move {
             let request = HttpClient::new(ANSWER_TIMEOUT)
                 .request(Method::GET, &url_of(&addr, "/api/keyway/events?limit=0"));

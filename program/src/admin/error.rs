@@ -3,16 +3,17 @@
 use admin_api::client::ApiError;
 use thiserror::Error;
 
-/// See the module. Each variant has the text for the operator.
+/// Why a request to a proxy or a dashboard has failed. Each variant has the text for the operator.
 #[derive(Debug, Error)]
 pub(crate) enum RequestError {
     /// The server has answered, and has changed nothing.
     #[error("{0}")]
     Refused(String),
-    /// The same, but it would accept the request with a confirmation.
+    /// The server has changed nothing, but would accept the request with a confirmation.
     #[error("{0}")]
     Unconfirmed(String),
-    /// The same, but it can succeed when another operation has ended.
+    /// The server has changed nothing, but the request can succeed when another operation has
+    /// ended.
     #[error("{0}")]
     Busy(String),
     /// The request was not sent, or only reads.

@@ -32,14 +32,16 @@ pub(crate) fn status(import: &ImportReport) -> String {
         ImportFeed::Tracking => format!("source: {addr}, followed by client tracking"),
         ImportFeed::None => format!("source: {addr}, not followed: its writers must have stopped"),
     }));
-    lines.push(match import.serves_reads {
-        true => "clients: can read; writes are refused until `import finish`".to_owned(),
-        false if import.phase == ImportPhase::Following => {
-            "clients: get LOADING until `import finish`".to_owned()
-        }
-        false => "clients: get LOADING until all keys are copied".to_owned(),
-    });
-    let reason = import.restart_reason.as_ref().filter(|it| import.error.as_ref() != Some(it));
+    let clients = if import.serves_reads {
+        "clients: can read; writes are refused until `import finish`"
+    } else if import.phase == ImportPhase::Following {
+        "clients: get LOADING until `import finish`"
+    } else {
+        "clients: get LOADING until all keys are copied"
+    };
+    lines.push(clients.to_owned());
+    let reason =
+        import.restart_reason.as_ref().filter(|reason| import.error.as_ref() != Some(reason));
     lines
         .extend(reason.map(|reason| {
             format!("full copies: {}; the last one because {reason}", import.copies)

@@ -27,40 +27,44 @@ pub(crate) fn progress(report: &MemoryReport) -> String {
 /// The result for one group, or for all.
 pub(crate) fn tables(report: &MemoryReport, only: Option<u16>, has_colours: bool) -> String {
     let groups = Vec::from_iter(
-        report.groups.iter().filter(|it| only.is_none_or(|id| id == it.id)).cloned(),
+        report.groups.iter().filter(|group| only.is_none_or(|id| id == group.id)).cloned(),
     );
     let usage = &report.usage;
     let table = |numbers: &[&str], texts: &[&str], rows: Vec<Vec<Cell>>| {
-        let heads =
-            numbers.iter().map(|it| Cell::number(it)).chain(texts.iter().map(|it| Cell::text(it)));
-        let heads = Vec::from_iter(heads.map(|it| it.mark(Mark::Head)));
+        let heads = numbers
+            .iter()
+            .map(|number| Cell::number(number))
+            .chain(texts.iter().map(|text| Cell::text(text)));
+        let heads = Vec::from_iter(heads.map(|head| head.mark(Mark::Head)));
         lay_out(&Vec::from_iter([heads].into_iter().chain(rows)), has_colours)
     };
     let row = |size: u64, keys: u64, texts: &[&str]| {
         let numbers = [bytes(size), percent(size, usage.bytes), keys.to_string()];
         Vec::from_iter(
-            numbers.iter().map(|it| Cell::number(it)).chain(texts.iter().map(|it| Cell::text(it))),
+            numbers
+                .iter()
+                .map(|number| Cell::number(number))
+                .chain(texts.iter().map(|text| Cell::text(text))),
         )
     };
     let sums = ["MEMORY", "SHARE", "KEYS"];
     let parts = |title, parts: &[MemoryPart]| {
-        let mut rows = Vec::from_iter(
-            parts
-                .iter()
-                .map(|it| row(it.bytes, it.keys, &[&("  ".repeat(it.depth.min(8)) + name(it))])),
-        );
-        let outer = parts.iter().filter(|it| it.depth == 0);
-        let (size, keys) = outer.fold((usage.bytes, usage.keys), |(size, keys), it| {
-            (size.saturating_sub(it.bytes), keys.saturating_sub(it.keys))
+        let mut rows = Vec::from_iter(parts.iter().map(|part| {
+            row(part.bytes, part.keys, &[&("  ".repeat(part.depth.min(8)) + name(part))])
+        }));
+        let outer = parts.iter().filter(|part| part.depth == 0);
+        let (size, keys) = outer.fold((usage.bytes, usage.keys), |(size, keys), part| {
+            (size.saturating_sub(part.bytes), keys.saturating_sub(part.keys))
         });
         rows.extend((size > usage.bytes / 1000).then(|| row(size, keys, &["(others)"])));
         table(&sums, &[title], rows)
     };
-    let group =
-        |it: &MeasuredGroup| row(it.bytes, it.keys, &[&it.id.to_string(), &it.server, &state(it)]);
+    let group_row = |group: &MeasuredGroup| {
+        row(group.bytes, group.keys, &[&group.id.to_string(), &group.server, &state(group)])
+    };
     [
         summary(report, &groups),
-        table(&sums, &["GROUP", "READ FROM", "RESULT"], groups.iter().map(group).collect()),
+        table(&sums, &["GROUP", "READ FROM", "RESULT"], groups.iter().map(group_row).collect()),
         parts("PREFIX", &usage.prefixes),
         parts("TYPE", &usage.types),
         parts("EXPIRES", &usage.deadlines),
@@ -81,15 +85,16 @@ fn summary(report: &MemoryReport, groups: &[MeasuredGroup]) -> String {
         report.usage.keys,
         bytes(report.usage.bytes)
     );
-    if groups.iter().any(|it| !it.is_complete) {
+    if groups.iter().any(|group| !group.is_complete) {
         text += &format!(
             "this is an estimate from {} of the keys: larger keys may exist\n",
             share_read(groups)
         );
     }
-    for (id, dataset) in groups.iter().filter_map(|it| Some((it.id, it.larger_dataset?))) {
+    for (id, dataset) in groups.iter().filter_map(|group| Some((group.id, group.larger_dataset?))) {
         text += &format!(
-            "group {id} has {} of data: MEMORY USAGE underestimates keys with a few large elements\n",
+            "group {id} has {} of data: MEMORY USAGE underestimates keys with a few large \
+             elements\n",
             bytes(dataset)
         );
     }
@@ -97,7 +102,7 @@ fn summary(report: &MemoryReport, groups: &[MeasuredGroup]) -> String {
         report
             .hidden_because
             .iter()
-            .map(|it| format!("names are replaced, because {}\n", printable(it))),
+            .map(|reason| format!("names are replaced, because {}\n", printable(reason))),
     );
     text
 }
@@ -117,7 +122,7 @@ fn key(key: &LargeKey) -> Vec<Cell> {
     let numbers = [bytes(key.bytes), key.group.to_string(), key.database.to_string(), ttl];
     numbers
         .iter()
-        .map(|it| Cell::number(it))
+        .map(|number| Cell::number(number))
         .chain([Cell::text(&key.kind), Cell::text(&key.name)])
         .collect()
 }
@@ -128,12 +133,12 @@ fn name(part: &MemoryPart) -> &str {
 
 /// Unknown if a server has not told its number of keys.
 fn share_read(groups: &[MeasuredGroup]) -> String {
-    if groups.iter().any(|it| !it.is_complete && it.keys == 0) {
+    if groups.iter().any(|group| !group.is_complete && group.keys == 0) {
         return "an unknown part".to_owned();
     }
     let sum =
         |field: fn(&MeasuredGroup) -> u64| groups.iter().map(field).fold(0, u64::saturating_add);
-    percent(sum(|it| it.keys_read), sum(|it| it.keys))
+    percent(sum(|group| group.keys_read), sum(|group| group.keys))
 }
 
 fn percent(part: u64, all: u64) -> String {

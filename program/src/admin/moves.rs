@@ -51,7 +51,7 @@ pub(crate) fn table(moves: &[MoveReport], has_colours: bool) -> String {
     rows.extend(moves.iter().map(|report| {
         let Progress { slots_done, slots_total, .. } = report.progress;
         // Such as the stray keys that a cancelled move has left.
-        let last_warning = report.warning.as_deref().filter(|_| report.ended_at.is_some());
+        let last_warning = if report.ended_at.is_some() { report.warning.as_deref() } else { None };
         vec![
             Cell::text(&report.id.to_string()),
             state(report),
@@ -235,7 +235,9 @@ pub(super) fn bytes(bytes: u64) -> String {
 
 /// Seconds as `1:02:03`.
 fn duration(seconds: u64) -> String {
-    let (hours, minutes, seconds) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+    let hours = seconds / 3600;
+    let minutes = seconds / 60 % 60;
+    let seconds = seconds % 60;
     if hours > 0 {
         format!("{hours}:{minutes:02}:{seconds:02}")
     } else {

@@ -33,9 +33,10 @@ pub(crate) fn advice(advice: &PlacementAdvice, is_applied: bool, has_colours: bo
         {
             text += &format!("they replace `{rule}`\n");
         }
-        text += &match is_applied {
-            true => "these rules were added\n".to_owned(),
-            false => format!("`{}` adds these rules\n", command(advice.spread.iter())),
+        text += &if is_applied {
+            "these rules were added\n".to_owned()
+        } else {
+            format!("`{}` adds these rules\n", command(advice.spread.iter()))
         };
     }
     text += &spreadable(advice, has_colours);
@@ -50,8 +51,8 @@ pub(crate) fn advice(advice: &PlacementAdvice, is_applied: bool, has_colours: bo
         if advice.rules.is_empty() || is_applied { "" } else { " with these rules" },
     );
     if advice.needs_split {
-        text += "set `cross_slot_transactions = \"split\"` on all proxies. These transactions are then atomic per server \
-                 only; if they must stay atomic, add rules for their keys\n";
+        text += "set `cross_slot_transactions = \"split\"` on all proxies. These transactions are \
+            then atomic per server only; if they must stay atomic, add rules for their keys\n";
     }
     let time = match advice.recorded_seconds {
         seconds @ ..120 => format!("{seconds} s"),
@@ -82,10 +83,8 @@ fn rule_table(rules: &[AdvisedRule], has_colours: bool) -> String {
         Cell::number("OF ALL REQUESTS"),
     ];
     let row = |one: &AdvisedRule| {
-        let (rule, framework) = (
-            Cell::text(&one.rule.to_string()),
-            Cell::text(one.framework.as_deref().unwrap_or("-")),
-        );
+        let rule = Cell::text(&one.rule.to_string());
+        let framework = Cell::text(one.framework.as_deref().unwrap_or("-"));
         vec![
             rule,
             framework,
@@ -106,8 +105,8 @@ fn rule_table(rules: &[AdvisedRule], has_colours: bool) -> String {
         };
         text += &format!("`{rule}` is needed for:\n{}", String::from_iter(needs.iter().map(line)));
     }
-    text + "`keyway admin placement dismiss` forgets a command or a script that no application sends any \
-            more, and `placement vouch` accepts a script that you know to be harmless\n"
+    text + "`keyway admin placement dismiss` forgets a command or a script that no application \
+        sends any more, and `placement vouch` accepts a script that you know to be harmless\n"
 }
 
 /// The prefixes that can stay spread, and the command for that.
@@ -186,10 +185,8 @@ pub(crate) fn plan(RuleChangePlan { keys, is_estimate, wait_ms, .. }: &RuleChang
     if *wait_ms == 0 {
         return "no key moves".to_owned();
     }
-    let (about, moving) = (
-        if *is_estimate { "about " } else { "" },
-        if *keys == 1 { "key moves" } else { "keys move" },
-    );
+    let about = if *is_estimate { "about " } else { "" };
+    let moving = if *keys == 1 { "key moves" } else { "keys move" };
     format!(
         "{about}{keys} {moving} to another server; requests for such keys wait for about {:.1} s",
         *wait_ms as f64 / 1000.0

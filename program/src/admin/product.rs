@@ -174,9 +174,10 @@ pub(crate) fn plan(plan: &BTreeMap<u16, u16>, by: Share, is_confirmed: bool) -> 
     }
     let lines =
         received.iter().map(|(group, slots)| format!("group {group} receives {slots} slots\n"));
-    let end = match is_confirmed {
-        true => "the migrations start, see `status`",
-        false => "nothing was changed: add --yes to start",
+    let end = if is_confirmed {
+        "the migrations start, see `status`"
+    } else {
+        "nothing was changed: add --yes to start"
     };
     lines.collect::<String>() + end
 }

@@ -178,7 +178,8 @@ pub(crate) fn readiness(report: &ReadinessReport, has_colours: bool) -> String {
     }
 }
 
-/// The same as a table.
+/// A table of the commands that need all slots on one server, with a reason and an example for
+/// each.
 pub(crate) fn readiness_table(commands: &[UnreadyCommand], has_colours: bool) -> String {
     let top = vec![number_head("REQUESTS"), head("COMMAND"), head("REASON"), head("EXAMPLE")];
     let row = |command: &UnreadyCommand| {

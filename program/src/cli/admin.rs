@@ -33,11 +33,25 @@ pub(crate) struct AdminArgs {
     ///
     /// `slots move`, `slots adopt` and `placement` accept several: the first proxy runs the move, the others take
     /// part in it. `slots forget` sends the request to all of them.
-    #[arg(long, value_name = "ADDR", env = "KEYWAY_ADMIN", value_delimiter = ',', global = true, value_parser = values::proxy_url)]
+    #[arg(
+        long,
+        value_name = "ADDR",
+        env = "KEYWAY_ADMIN",
+        value_delimiter = ',',
+        global = true,
+        value_parser = values::proxy_url
+    )]
     pub(crate) proxy: Vec<BackendAddr>,
     /// Addresses of the dashboards, separated by commas, for the commands that concern the whole product
     /// [default: from the configuration file, or 127.0.0.1:18080]
-    #[arg(long, value_name = "ADDR", env = "KEYWAY_DASHBOARD", value_delimiter = ',', global = true, value_parser = values::dashboard)]
+    #[arg(
+        long,
+        value_name = "ADDR",
+        env = "KEYWAY_DASHBOARD",
+        value_delimiter = ',',
+        global = true,
+        value_parser = values::dashboard
+    )]
     pub(crate) dashboard: Vec<BackendAddr>,
     /// `USER:PASSWORD` for a dashboard with users; prefer the environment variable
     #[arg(long, value_name = "LOGIN", env = "KEYWAY_LOGIN", global = true, hide_env_values = true)]
@@ -271,31 +285,83 @@ pub(crate) struct MoveArgs {
     #[arg(long)]
     pub(crate) yes: bool,
     /// Number of slots that migrate at the same time, if keys move one by one
-    #[arg(long, help_heading = TUNING, value_name = "N", default_value_t = MoveOptions::default().slots_at_once)]
+    #[arg(
+        long,
+        help_heading = TUNING,
+        value_name = "N",
+        default_value_t = MoveOptions::default().slots_at_once
+    )]
     pub(crate) slots_at_once: usize,
     /// Number of servers from which keys move at the same time
-    #[arg(long, help_heading = TUNING, value_name = "N", default_value_t = MoveOptions::default().concurrency)]
+    #[arg(
+        long,
+        help_heading = TUNING,
+        value_name = "N",
+        default_value_t = MoveOptions::default().concurrency
+    )]
     pub(crate) concurrency: usize,
     /// Maximum number of keys per second; 0: no limit
-    #[arg(long, help_heading = TUNING, value_name = "N", default_value_t = 0, value_parser = values::count::<u64>)]
+    #[arg(
+        long,
+        help_heading = TUNING,
+        value_name = "N",
+        default_value_t = 0,
+        value_parser = values::count::<u64>
+    )]
     pub(crate) keys_per_second: u64,
     /// Maximum number of bytes per second, such as `20mb`; 0: no limit
-    #[arg(long, help_heading = TUNING, value_name = "BYTES", default_value = "0", value_parser = bytes)]
+    #[arg(
+        long,
+        help_heading = TUNING,
+        value_name = "BYTES",
+        default_value = "0",
+        value_parser = bytes
+    )]
     pub(crate) bytes_per_second: u64,
     /// Target duration of one MIGRATE, in milliseconds
-    #[arg(long, help_heading = TUNING, value_name = "MS", default_value_t = MoveOptions::default().batch_time_ms, value_parser = values::milliseconds)]
+    #[arg(
+        long,
+        help_heading = TUNING,
+        value_name = "MS",
+        default_value_t = MoveOptions::default().batch_time_ms,
+        value_parser = values::milliseconds
+    )]
     pub(crate) batch_time: u64,
     /// Maximum number of keys in one MIGRATE
-    #[arg(long, help_heading = TUNING, value_name = "N", default_value_t = MoveOptions::default().batch_keys_max, value_parser = values::count::<usize>)]
+    #[arg(
+        long,
+        help_heading = TUNING,
+        value_name = "N",
+        default_value_t = MoveOptions::default().batch_keys_max,
+        value_parser = values::count::<usize>
+    )]
     pub(crate) batch_keys: usize,
     /// Maximum number of bytes in one MIGRATE
-    #[arg(long, help_heading = TUNING, value_name = "BYTES", default_value = "1mb", value_parser = bytes)]
+    #[arg(
+        long,
+        help_heading = TUNING,
+        value_name = "BYTES",
+        default_value = "1mb",
+        value_parser = bytes
+    )]
     pub(crate) batch_bytes: u64,
     /// Keys above this size are reported, and moved one by one after the others
-    #[arg(long, help_heading = TUNING, value_name = "BYTES", default_value = "1mb", value_parser = bytes)]
+    #[arg(
+        long,
+        help_heading = TUNING,
+        value_name = "BYTES",
+        default_value = "1mb",
+        value_parser = bytes
+    )]
     pub(crate) big_key_bytes: u64,
     /// Keys above this size are reported but not moved; their slots stay in migration. 0: no limit
-    #[arg(long, help_heading = TUNING, value_name = "BYTES", default_value = "0", value_parser = bytes)]
+    #[arg(
+        long,
+        help_heading = TUNING,
+        value_name = "BYTES",
+        default_value = "0",
+        value_parser = bytes
+    )]
     pub(crate) max_key_bytes: u64,
     /// Keys to compare on both servers: none, sample (one in 64) or all
     #[arg(long, help_heading = TUNING, default_value = "sample", value_parser = word::<Comparison>)]

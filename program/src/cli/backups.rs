@@ -59,7 +59,8 @@ pub(crate) enum BackupCommand {
 impl BackupCommand {
     /// Whether a risk for keys is confirmed.
     pub(crate) fn is_confirmed(&self) -> bool {
-        self.restored().is_some_and(|it| it.yes) || matches!(self, Self::Recover { yes: true, .. })
+        self.restored().is_some_and(|restore| restore.yes)
+            || matches!(self, Self::Recover { yes: true, .. })
     }
 
     /// The file that the command saves.

@@ -23,10 +23,20 @@ Examples:
 #[command(after_help = EXAMPLES)]
 pub(crate) struct HaArgs {
     /// Dashboard of Codis 1.9, Codis 2.0 or RebornDB
-    #[arg(long, value_name = "ADDR", default_value = "localhost:18087", value_parser = values::old_dashboard)]
+    #[arg(
+        long,
+        value_name = "ADDR",
+        default_value = "localhost:18087",
+        value_parser = values::old_dashboard
+    )]
     pub(crate) codis_config: BackendAddr,
     /// Dashboard of Codis 3
-    #[arg(long, value_name = "ADDR", conflicts_with_all = ["codis_config", "zookeeper"], value_parser = values::codis_dashboard)]
+    #[arg(
+        long,
+        value_name = "ADDR",
+        conflicts_with_all = ["codis_config", "zookeeper"],
+        value_parser = values::codis_dashboard
+    )]
     pub(crate) dashboard: Option<BackendAddr>,
     /// ZooKeeper of the product of --codis-config, to find stale fences before they block a promotion
     #[arg(long, value_name = "ADDRS", value_parser = values::zookeeper)]
@@ -52,7 +62,13 @@ pub(crate) struct HaArgs {
     #[arg(long, value_name = "ADDR", value_parser = values::ha)]
     pub(crate) listen: Option<BackendAddr>,
     /// `--listen` address of another process; can be repeated
-    #[arg(long, value_name = "ADDR", requires = "listen", value_delimiter = ',', value_parser = values::ha)]
+    #[arg(
+        long,
+        value_name = "ADDR",
+        requires = "listen",
+        value_delimiter = ',',
+        value_parser = values::ha
+    )]
     pub(crate) other: Vec<BackendAddr>,
     /// A primary is dead after so many seconds without an answer
     #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = after)]

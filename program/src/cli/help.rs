@@ -24,7 +24,7 @@ const TASKS: [(&str, &[&str]); 8] = [
     ("Save the state of a dashboard", &["state", "recover"]),
 ];
 
-/// The same for the commands that `-h` leaves out.
+/// The commands that `-h` leaves out, under their headings.
 const RARE_TASKS: [(&str, &[&str]); 2] = [
     ("As in Codis", &["model", "fill", "start", "migrate"]),
     ("Earlier names", &["backup", "restore"]),
@@ -75,10 +75,8 @@ fn with_own_names(serve: Command) -> Command {
 
 /// Changes the help of `keyway admin`, but not what it accepts.
 fn by_task(admin: Command) -> Command {
-    let general = |arg: Arg| match arg.is_global_set() {
-        true => arg.help_heading(GENERAL_OPTIONS),
-        false => arg,
-    };
+    let general =
+        |arg: Arg| if arg.is_global_set() { arg.help_heading(GENERAL_OPTIONS) } else { arg };
     let admin = admin.mut_args(general);
     let hidden: Vec<Arg> = admin.get_arguments().map(|arg| arg.clone().hide(true)).collect();
     let template = template(&admin);
@@ -97,21 +95,25 @@ fn with_hint(command: Command) -> Command {
 }
 
 fn template(admin: &Command) -> String {
-    let (header, tasks) = (super::STYLES.get_header(), listed(admin, &TASKS));
+    let header = super::STYLES.get_header();
+    let tasks = listed(admin, &TASKS);
     format!(
-        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n{tasks}\n{header}{GENERAL_OPTIONS}:{header:#}\n{{options}}{{after-help}}"
+        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n{tasks}\n\
+         {header}{GENERAL_OPTIONS}:{header:#}\n{{options}}{{after-help}}"
     )
 }
 
 /// Some subcommands under their headings.
 fn listed(parent: &Command, tasks: &[(&str, &[&str])]) -> String {
-    let (header, literal) = (super::STYLES.get_header(), super::STYLES.get_literal());
+    let header = super::STYLES.get_header();
+    let literal = super::STYLES.get_literal();
     let mut text = String::new();
     for (task, names) in tasks {
         // Writing to a string cannot fail.
         let _ = write!(text, "\n{header}{task}:{header:#}\n");
         for command in names.iter().filter_map(|name| parent.find_subcommand(name)) {
-            let (name, about) = (command.get_name(), command.get_about().cloned());
+            let name = command.get_name();
+            let about = command.get_about().cloned();
             let _ = writeln!(text, "  {literal}{name:12}{literal:#} {}", about.unwrap_or_default());
         }
     }

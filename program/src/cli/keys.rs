@@ -133,7 +133,12 @@ pub(crate) struct UsageArgs {
     #[arg(long, value_name = "ID")]
     pub(crate) group: Option<u16>,
     /// Read at most so many keys per second from each server
-    #[arg(long, value_name = "N", default_value_t = admin_api::memory::KEYS_PER_SECOND, value_parser = super::values::count::<u64>)]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = admin_api::memory::KEYS_PER_SECOND,
+        value_parser = super::values::count::<u64>
+    )]
     pub(crate) keys_per_second: u64,
     /// Show the last result, or the estimate of the running measurement, and start none
     #[arg(long, conflicts_with = "keys_per_second")]

@@ -32,7 +32,11 @@ pub(crate) enum PlacementCommand {
         #[arg(long)]
         apply: bool,
         /// Leave the keys with this prefix spread, because no script uses them. Repeat it for more prefixes
-        #[arg(long, value_name = "PREFIX", value_parser = |text: &str| unescaped(text).map(|_| text.to_owned()))]
+        #[arg(
+            long,
+            value_name = "PREFIX",
+            value_parser = |text: &str| unescaped(text).map(|_| text.to_owned())
+        )]
         spread: Vec<String>,
         #[command(flatten)]
         change: ChangeArgs,
@@ -43,7 +47,11 @@ pub(crate) enum PlacementCommand {
         #[arg(required_unless_present = "all")]
         command: Option<String>,
         /// Only those with a key that begins like this
-        #[arg(long, value_name = "PREFIX", value_parser = |text: &str| unescaped(text).map(|_| text.to_owned()))]
+        #[arg(
+            long,
+            value_name = "PREFIX",
+            value_parser = |text: &str| unescaped(text).map(|_| text.to_owned())
+        )]
         prefix: Option<String>,
         /// Forget the requests of all commands and scripts
         #[arg(long, conflicts_with = "command")]
@@ -102,7 +110,7 @@ impl RuleArgs {
         self.rules
             .iter()
             .flat_map(|set| set.rules.clone())
-            .chain(self.preset.iter().flat_map(|it| it.rules()))
+            .chain(self.preset.iter().flat_map(|preset| preset.rules()))
             .collect()
     }
 }

@@ -237,7 +237,12 @@ pub(crate) enum GroupCommand {
     /// slots
     Add {
         /// The servers
-        #[arg(value_name = "HOST:PORT", required = true, value_parser = values::server, value_delimiter = ',')]
+        #[arg(
+            value_name = "HOST:PORT",
+            required = true,
+            value_parser = values::server,
+            value_delimiter = ','
+        )]
         servers: Vec<BackendAddr>,
         /// Add a server even if it has keys that clients will not find
         #[arg(long)]
@@ -398,7 +403,12 @@ pub(crate) enum SentinelsCommand {
     /// Add Sentinels, which monitor all groups from then on
     Add {
         /// The addresses of the Sentinels
-        #[arg(value_name = "HOST:PORT", required = true, value_parser = values::sentinel, value_delimiter = ',')]
+        #[arg(
+            value_name = "HOST:PORT",
+            required = true,
+            value_parser = values::sentinel,
+            value_delimiter = ','
+        )]
         sentinels: Vec<BackendAddr>,
     },
     /// Configure all Sentinels again, for example with new settings

@@ -5,7 +5,8 @@ use std::error::Error as _;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use routing::quotable;
 
-/// The same error, with only the harmless part of an argument that may be a URL or a connection string.
+/// Returns `error` with only the harmless part of an argument that may be a URL or a connection
+/// string.
 pub(crate) fn without_passwords(mut error: clap::Error) -> clap::Error {
     let kind = match error.kind() {
         ErrorKind::UnknownArgument => ContextKind::InvalidArg,

@@ -30,7 +30,12 @@ pub(crate) struct SamaritanArgs {
     #[arg(long, value_name = "DIR", hide_short_help = true)]
     pub(crate) data: Option<PathBuf>,
     /// Replaces `instance.belong` of the file, as --id replaces `instance.id`
-    #[arg(long, value_name = "NAME", hide_short_help = true, value_parser = NonEmptyStringValueParser::new())]
+    #[arg(
+        long,
+        value_name = "NAME",
+        hide_short_help = true,
+        value_parser = NonEmptyStringValueParser::new()
+    )]
     pub(crate) service: Option<String>,
     /// The command line was that of Samaritan, so the file has services whatever its name is.
     #[arg(long = "as-samaritan", hide = true)]

@@ -89,7 +89,11 @@ pub(crate) struct SiteTask {
     #[arg(long, value_name = "OLD", conflicts_with_all = ["hosts", "replace"])]
     pub(crate) remove: Option<Host>,
     /// Reboot a machine, after other servers have taken over from it
-    #[arg(long, value_name = "HOST", conflicts_with_all = ["hosts", "remove", "restart", "upgrade"])]
+    #[arg(
+        long,
+        value_name = "HOST",
+        conflicts_with_all = ["hosts", "remove", "restart", "upgrade"]
+    )]
     pub(crate) reboot: Option<Host>,
     /// Restart the servers, etcd and Keyway, on one machine after the other
     #[arg(long)]
@@ -98,8 +102,17 @@ pub(crate) struct SiteTask {
     #[arg(long)]
     pub(crate) upgrade: bool,
     /// Change passwords and private keys, with a time in which the old and the new ones work. Without a list: all
-    #[arg(long, value_name = "LIST", num_args = 0..=1, require_equals = true, value_delimiter = ',')]
-    #[arg(ignore_case = true, conflicts_with_all = ["hosts", "remove", "reboot", "restart", "upgrade"])]
+    #[arg(
+        long,
+        value_name = "LIST",
+        num_args = 0..=1,
+        require_equals = true,
+        value_delimiter = ','
+    )]
+    #[arg(
+        ignore_case = true,
+        conflicts_with_all = ["hosts", "remove", "reboot", "restart", "upgrade"]
+    )]
     #[arg(conflicts_with_all = ["memory", "replicas", "fsync", "server"])]
     pub(crate) rotate: Option<Vec<Rotated>>,
 }

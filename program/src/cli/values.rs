@@ -145,9 +145,10 @@ pub(super) fn milliseconds(text: &str) -> Result<u64, String> {
 /// Parses a window of the hot keys. Returns its seconds.
 pub(super) fn window(text: &str) -> Result<String, String> {
     let time = seconds(text)?;
-    match [10, 60, 300].map(Duration::from_secs).contains(&time) {
-        true => Ok(time.as_secs().to_string()),
-        false => Err("it must be `10s`, `1m` or `5m`".to_owned()),
+    if [10, 60, 300].map(Duration::from_secs).contains(&time) {
+        Ok(time.as_secs().to_string())
+    } else {
+        Err("it must be `10s`, `1m` or `5m`".to_owned())
     }
 }
 

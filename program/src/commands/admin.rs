@@ -155,8 +155,8 @@ async fn run_for_all_proxies(args: &AdminArgs, config: Option<&Config>) -> Resul
             lookups::hot_keys(&client(&chosen), *count, window, args.json).await?
         }
         _ => {
-            let text = "this command concerns one proxy: name it with --proxy, or see `keyway admin --help` \
-                        for the commands of a dashboard";
+            let text = "this command concerns one proxy: name it with --proxy, or see `keyway \
+                admin --help` for the commands of a dashboard";
             return Err(Failure::Usage(usage_error_of("admin", text)));
         }
     };
@@ -216,8 +216,8 @@ fn check_proxies(args: &AdminArgs) -> Result<()> {
     );
     if args.proxy.len() > 1 && !accepts_several {
         bail!(
-            "several proxies given: only `slots move`, `slots adopt`, `slots forget`, `readiness` and `placement` accept more \
-             than one"
+            "several proxies given: only `slots move`, `slots adopt`, `slots forget`, `readiness` \
+             and `placement` accept more than one"
         );
     }
     Ok(())
@@ -359,7 +359,8 @@ impl SlotFile {
         if is_saved_file(&text) {
             if !saved_rules(&text)?.is_empty() {
                 bail!(
-                    "{name} has placement rules, which `fill` does not set: start the proxy with `--fillslots` instead"
+                    "{name} has placement rules, which `fill` does not set: start the proxy with \
+                     `--fillslots` instead"
                 );
             }
             // A request is an array.

@@ -42,9 +42,10 @@ pub(super) async fn save(dashboard: &Client<'_>, file: &Path, is_json: bool) -> 
     ensure!(file.is_file() || !file.exists(), "`{}` is not a regular file", file.display());
     // An earlier backup stays complete if this one fails.
     state_file::replace(&std::path::absolute(file)?, format!("{backup}\n").as_bytes())?;
-    Ok(match is_json {
-        true => "\"OK\"".to_owned(),
-        false => format!("the product was saved in `{}`", file.display()),
+    Ok(if is_json {
+        "\"OK\"".to_owned()
+    } else {
+        format!("the product was saved in `{}`", file.display())
     })
 }
 

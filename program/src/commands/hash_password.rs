@@ -13,7 +13,7 @@ const PASSWORD_BYTES_MAX: u64 = 4096;
 /// Reads one line from standard input, and prints its hash.
 pub(crate) fn run() -> Result<(), Failure> {
     let stdin = io::stdin();
-    let terminal = tcgetattr(&stdin).ok().filter(|_| stdin.is_terminal());
+    let terminal = if stdin.is_terminal() { tcgetattr(&stdin).ok() } else { None };
     if let Some(mut silent) = terminal.clone() {
         silent.local_modes = (silent.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
         tcsetattr(&stdin, OptionalActions::Now, &silent).context("hide the input")?;

@@ -18,10 +18,8 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
     let default = || DashboardConfig::default().admin_addr.parse();
     let dashboard = args.dashboard.clone().map_or_else(default, Ok)?;
     use_as_client(&args.tls.settings(None, dashboard.is_tls()), false)?;
-    let (dashboard, login) = (
-        dashboard.with_tls(false),
-        given_or_from_file(args.login.as_deref(), "KEYWAY_LOGIN_FILE")?,
-    );
+    let dashboard = dashboard.with_tls(false);
+    let login = given_or_from_file(args.login.as_deref(), "KEYWAY_LOGIN_FILE")?;
     actix_rt::System::new().block_on(async {
         let product = read(args).await?;
         let OldProduct { groups, slots, .. } = product.clone();

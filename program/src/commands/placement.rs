@@ -147,14 +147,16 @@ impl Owner<'_> {
             return plan.inspect(|plan| plan.risk.iter().for_each(|text| warn(text))).map(Some);
         }
         // Earlier versions have no plans, and the change reports any other error again.
-        let (RuleEdit { add, remove, before, replace }, begun) = (edit.clone(), Instant::now());
+        let RuleEdit { add, remove, before, replace } = edit.clone();
+        let begun = Instant::now();
         let order = Order::ChangePlacement { add, remove, before, replace };
         let request =
             PlacementRequest { edit, is_confirmed: args.yes, ..PlacementRequest::default() };
         let Err(error) = self.send(order, "change", request).await else { return Ok(None) };
-        let Some(plan) = plan.ok().filter(|_| begun.elapsed() >= REQUEST_TIME) else {
+        let Ok(plan) = plan else { return Err(error) };
+        if begun.elapsed() < REQUEST_TIME {
             return Err(error);
-        };
+        }
         warn("the change takes long, and continues even if this command is stopped");
         for _ in 0..POLLS_MAX {
             match self.rules().await? {
@@ -244,9 +246,12 @@ async fn suggest(
     advice.warnings.iter().for_each(|text| warn(text));
     let add = Vec::from_iter(advice.rules.iter().map(|one| one.rule.clone()));
     let edit = RuleEdit { add, replace: advice.replace.clone(), ..RuleEdit::default() };
-    let is_applied = match change.filter(|_| edit != RuleEdit::default()) {
-        Some(args) => owner.change(edit, args).await.map(|plan| plan.is_none()),
-        None => Ok(false),
+    let is_applied = if let Some(args) = change
+        && edit != RuleEdit::default()
+    {
+        owner.change(edit, args).await.map(|plan| plan.is_none())
+    } else {
+        Ok(false)
     };
     if matches!(is_applied, Ok(true)) {
         advice.current = advice.judgement.clone();

@@ -98,10 +98,12 @@ async fn execute(
         ProductCommand::Group { command: GroupCommand::Ensure { groups } } => {
             let orders = ensure::run(dashboard, groups).await?;
             let lines = orders.iter().map(|order| format!("{}: {order}: done\n", dashboard.addr));
-            Ok(match is_json {
-                true => serde_json::to_string(&orders)?,
-                false if orders.is_empty() => format!("{}: no server is missing", dashboard.addr),
-                false => lines.collect(),
+            Ok(if is_json {
+                serde_json::to_string(&orders)?
+            } else if orders.is_empty() {
+                format!("{}: no server is missing", dashboard.addr)
+            } else {
+                lines.collect()
             })
         }
         ProductCommand::Group { command: GroupCommand::Synchronize { servers, .. } } => {
@@ -147,7 +149,8 @@ async fn synchronize(
     servers: &[BackendAddr],
     is_json: bool,
 ) -> Result<String> {
-    let (mut lines, mut has_failed) = (Vec::new(), false);
+    let mut lines = Vec::new();
+    let mut has_failed = false;
     for order in servers.iter().map(|server| Order::Synchronize { addr: server.to_string() }) {
         let result = dashboard.order(&order).await;
         has_failed |= result.is_err();

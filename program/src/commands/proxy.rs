@@ -71,17 +71,17 @@ fn run_services(args: &ProxyArgs, path: &Path) -> Result<(), Failure> {
 /// The exit status of a proxy.
 pub(super) fn status_of(result: anyhow::Result<Progress>) -> Result<(), Failure> {
     // An operator has to change something, so service managers should not restart the proxy.
-    let progress = result.map_err(|error| match error.is::<RefusedStart>() {
-        true => Failure::Settings(error),
-        false => Failure::Other(error),
+    let progress = result.map_err(|error| {
+        if error.is::<RefusedStart>() { Failure::Settings(error) } else { Failure::Other(error) }
     })?;
     ended(&progress)
 }
 
 /// The exit status of a process that has ended without an error.
 fn ended(progress: &Progress) -> Result<(), Failure> {
-    match progress.is_reloaded() && has_service_manager() {
-        true => Err(Failure::Status(STATUS_RELOADED)),
-        false => Ok(()),
+    if progress.is_reloaded() && has_service_manager() {
+        Err(Failure::Status(STATUS_RELOADED))
+    } else {
+        Ok(())
     }
 }

@@ -179,8 +179,8 @@ async fn check_readiness(proxy: &Proxy, others: &[String], args: &MoveArgs) -> R
         .iter()
         .for_each(|advice| show(&super::placement::offer(advice, io::stderr().is_terminal())));
     bail!(
-        "these commands will fail, because their keys will be on several servers: add placement rules \
-         (docs/clients/frameworks.md), or add --yes to move the slots anyway"
+        "these commands will fail, because their keys will be on several servers: add placement \
+         rules (docs/clients/frameworks.md), or add --yes to move the slots anyway"
     )
 }
 
@@ -291,7 +291,9 @@ pub(super) fn options(args: &MoveArgs) -> MoveOptions {
 /// Waits for the end of a move. The progress goes to standard error, the result to standard output.
 async fn wait(proxy: &Proxy, args: &AdminArgs, id: u64) -> Result<(), Failure> {
     let is_terminal = io::stderr().is_terminal();
-    let (mut failed, mut polls, mut last_state) = (0, 0_u32, String::new());
+    let mut failed = 0;
+    let mut polls = 0_u32;
+    let mut last_state = String::new();
     let ended = loop {
         match find(proxy, id).await {
             Ok(report) => {

@@ -17,7 +17,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// See the module. The default is that of messages without a number.
+/// The version of the messages of a hot restart. The default is that of messages without a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Format(u32);
 
@@ -72,7 +72,8 @@ impl fmt::Display for NewerFormat {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "the hot restart has format {}, which is newer than format {} of version {}: restart the proxy instead",
+            "the hot restart has format {}, which is newer than format {} of version {}: restart \
+             the proxy instead",
             self.0.0,
             Format::NEWEST.0,
             env!("CARGO_PKG_VERSION")

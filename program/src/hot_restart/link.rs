@@ -142,7 +142,8 @@ impl Link {
             let number = <[u8; 4]>::try_from(number).map_or(0, u32::from_le_bytes);
             usize::try_from(number).unwrap_or(usize::MAX)
         });
-        let (json_len, data_len) = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+        let json_len = numbers.next().unwrap_or(0);
+        let data_len = numbers.next().unwrap_or(0);
         ensure!(json_len <= JSON_LEN_MAX, "a message is too long: {json_len} bytes");
         ensure!(numbers.next() == Some(descriptors.len()), "the limit of open files is reached");
         let json = self.read(json_len).await?;

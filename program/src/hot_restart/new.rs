@@ -76,8 +76,8 @@ impl OldProcess {
         let state_lock = descriptors.next().map(File::from);
         ensure!(
             offer.clients <= config.proxy_max_clients,
-            "the running proxy has {} clients, but this process can only have {}: raise `proxy_max_clients` and \
-             the limit of open files",
+            "the running proxy has {} clients, but this process can only have {}: raise \
+             `proxy_max_clients` and the limit of open files",
             offer.clients,
             config.proxy_max_clients
         );
@@ -132,7 +132,7 @@ impl OldProcess {
         shared.in_sync.set(&sets).context("read the in-sync replicas")?;
         shared.in_sync.settle(&sets);
         if !self.offer.shares_sets {
-            super::sets::check_settled(shared).await.map_err(anyhow::Error::msg)?;
+            super::sets::check_settled(shared).await?;
         }
         shared.scripts.inherit(&data);
         shared.users.inherit(password.as_ref());
@@ -221,7 +221,8 @@ pub(crate) struct Signals {
 
 /// Creates both ends.
 fn signals(shared: &Arc<Shared>) -> std::io::Result<(Predecessor, Signals)> {
-    let ((end, must_end), (ended, has_ended)) = (oneshot::channel(), oneshot::channel());
+    let (end, must_end) = oneshot::channel();
+    let (ended, has_ended) = oneshot::channel();
     let sets = super::sets::start_sender(Arc::clone(shared))?;
     let for_held_replies =
         shared.in_sync.is_on().then_some(shared.settings.config.shutdown_timeout);
@@ -238,7 +239,11 @@ async fn ask_for_end(link: std::io::Result<Link>, offer: &Offer, log: &Logger) {
 }
 
 fn kill(offer: &Offer, log: &Logger) {
-    warn!(log, "the old process is killed, so that two processes never use different slots"; "pid" => offer.pid);
+    warn!(
+        log,
+        "the old process is killed, so that two processes never use different slots";
+        "pid" => offer.pid
+    );
     let pid = i32::try_from(offer.pid).ok().and_then(rustix::process::Pid::from_raw);
     let killed = pid.map(|pid| rustix::process::kill_process(pid, rustix::process::Signal::KILL));
     // It may have ended already.
@@ -264,8 +269,8 @@ fn check_slots(source: Source, own: &SlotTable, taken: &SlotTable) -> anyhow::Re
         ),
         Source::File => ensure!(
             own.assignments().eq(taken.assignments()),
-            "the slot file has other slots than the running proxy: restart the proxy, or update its slots with \
-             `keyway admin fill`"
+            "the slot file has other slots than the running proxy: restart the proxy, or update \
+             its slots with `keyway admin fill`"
         ),
         Source::Cluster | Source::Dashboard => {}
     }
@@ -278,7 +283,8 @@ pub(super) async fn receive_clients(
     listener: impl Fn() -> Addr<ListenerActor>,
 ) -> anyhow::Result<usize> {
     // BOUND: one per client of the old process.
-    let (mut clients, mut releases) = (0, HashMap::<u64, oneshot::Sender<()>>::new());
+    let mut clients = 0;
+    let mut releases = HashMap::<u64, oneshot::Sender<()>>::new();
     while let Some(received) = link.receive::<Answer>().await? {
         let (state, subscriber) = match received.message {
             Answer::Client(state) => (state, None),
@@ -288,8 +294,13 @@ pub(super) async fn receive_clients(
                 (state, Some(HandedSubscriber { subscriptions, released }))
             }
             Answer::Released { id, is_released } => {
-                let release = releases.remove(&id).filter(|_| is_released);
-                clients += usize::from(release.is_some_and(|release| release.send(()).is_ok()));
+                let release = releases.remove(&id);
+                if is_released
+                    && let Some(release) = release
+                    && release.send(()).is_ok()
+                {
+                    clients += 1;
+                }
                 continue;
             }
             _ => bail!("unexpected message"),

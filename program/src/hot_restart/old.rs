@@ -55,7 +55,30 @@ const LAST_CLIENTS_TIMEOUT: Duration = Duration::from_secs(2);
 const LAST_RELEASE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Why process 1 cannot be replaced.
-pub(super) const FIRST_PROCESS: &str = "the proxy is the first process of a container, which ends with it: start a new container instead";
+pub(super) const FIRST_PROCESS: &str = "the proxy is the first process of a container, which ends \
+    with it: start a new container instead";
+
+/// Why a hot restart is refused now.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NotReplaceable {
+    #[error(
+        "a coordinator assigns the slots, and the proxy has to leave its product first: restart it \
+         instead"
+    )]
+    InCoordinator,
+    #[error(
+        "replies wait for the replica {addr} or its primary, and a hot restart with version 0.3.0 \
+         would discard them: try again when that replica has caught up or is not in sync any more"
+    )]
+    StalledReplica { addr: String },
+    #[error("{FIRST_PROCESS}")]
+    FirstProcess,
+    #[error(
+        "it is still taking over clients of an earlier process: try again when that process has \
+         ended, within `shutdown_timeout`"
+    )]
+    StillTakingOver,
+}
 
 /// What the new process gets.
 pub(crate) struct Handed {
@@ -122,7 +145,8 @@ impl Replaceable {
         };
         loop {
             let Ok((stream, _)) = listener.accept().await else { continue };
-            let (mut link, _offering) = (Link(stream), self.progress.offering());
+            let mut link = Link(stream);
+            let _offering = self.progress.offering();
             match self.offer(&mut link).await {
                 Ok(Some((pid, format))) => {
                     self.shared.expected_primaries.end_holds();
@@ -148,8 +172,14 @@ impl Replaceable {
             bail!("unexpected message");
         };
         let format = format_max.common();
-        info!(self.log, "a new process prepares to replace this one"; "pid" => pid, "version" => version);
-        if let Err(reason) = self.check(shares_sets).await {
+        info!(
+            self.log,
+            "a new process prepares to replace this one";
+            "pid" => pid,
+            "version" => version
+        );
+        if let Err(refusal) = self.check(shares_sets).await {
+            let reason = refusal.to_string();
             link.send(&Answer::Refused(reason), b"", &[]).await?;
             return Ok(None);
         }
@@ -184,13 +214,9 @@ impl Replaceable {
     }
 
     /// Returns the reason why the proxy cannot be replaced now.
-    async fn check(&self, shares_sets: bool) -> Result<(), String> {
+    async fn check(&self, shares_sets: bool) -> Result<(), NotReplaceable> {
         if self.shared.settings.config.topology.is_in_coordinator() {
-            return Err(
-                "a coordinator assigns the slots, and the proxy has to leave its product first: \
-                        restart it instead"
-                    .to_owned(),
-            );
+            return Err(NotReplaceable::InCoordinator);
         }
         if !shares_sets {
             super::sets::check_settled(&self.shared).await?;
@@ -233,7 +259,7 @@ impl Replaceable {
             primaries: self.shared.expected_primaries.current().map(web::primaries::form_of),
             password: self.shared.users.freeze_password(),
             script_calls: self.shared.script_calls(),
-            durability: Some(self.shared.in_sync.form()).filter(|it| !it.is_optional()),
+            durability: Some(self.shared.in_sync.form()).filter(|form| !form.is_optional()),
             key_usage: Some(self.shared.key_usage()),
             joined: self.registration.joined(),
         };
@@ -243,8 +269,12 @@ impl Replaceable {
         let answer = match timeout(SERVING_TIMEOUT, &mut received).await {
             Ok(received) => received,
             Err(_) => {
-                warn!(self.log, "slots cannot be updated, because the new process hangs: end it if it does \
-                    not continue"; "pid" => pid);
+                warn!(
+                    self.log,
+                    "slots cannot be updated, because the new process hangs: end it if it does \
+                     not continue";
+                    "pid" => pid
+                );
                 received.await
             }
         };
@@ -265,7 +295,8 @@ impl Replaceable {
         let refusals = [
             (
                 self.shared.in_sync.is_on() && !format.has_durability(),
-                "the product has durable writes, which the new version does not know: run `durability off` first",
+                "the product has durable writes, which the new version does not know: run \
+                 `durability off` first",
             ),
             (
                 !self.shared.in_sync.access().is_open() && !format.has_durability(),
@@ -277,15 +308,18 @@ impl Replaceable {
             ),
             (
                 table.rules().wait_ms.is_some(),
-                "the placement rules are changing: try again when `placement list` shows no pending rules",
+                "the placement rules are changing: try again when `placement list` shows no \
+                 pending rules",
             ),
             (
                 !table.rules().is_empty() && !format.has_rules(),
-                "the proxy has placement rules, which the new version does not know: remove them first",
+                "the proxy has placement rules, which the new version does not know: remove them \
+                 first",
             ),
             (
                 table.rules().has_joins() && !format.has_joins(),
-                "the proxy has placement rules with `@join:`, which the new version does not know: remove them first",
+                "the proxy has placement rules with `@join:`, which the new version does not \
+                 know: remove them first",
             ),
         ];
         refusals.into_iter().find_map(|(applies, text)| applies.then_some(text))
@@ -333,16 +367,12 @@ pub(super) fn bind_requests(addr: &UnixAddr, log: &Logger) -> Option<StdUnixList
 }
 
 /// Returns the reason why the process cannot be replaced now, whatever its settings are.
-pub(super) async fn check_process(progress: &Progress) -> Result<(), String> {
+pub(super) async fn check_process(progress: &Progress) -> Result<(), NotReplaceable> {
     if std::process::id() == 1 {
-        return Err(FIRST_PROCESS.to_owned());
+        return Err(NotReplaceable::FirstProcess);
     }
     if timeout(PREDECESSOR_TIMEOUT, progress.alone()).await.is_err() {
-        return Err(
-            "it is still taking over clients of an earlier process: try again when that process \
-                    has ended, within `shutdown_timeout`"
-                .to_owned(),
-        );
+        return Err(NotReplaceable::StillTakingOver);
     }
     Ok(())
 }
@@ -358,7 +388,9 @@ pub(super) fn announce_successor(pid: i32, progress: &Progress, log: &Logger) {
 /// The first message of a new process. If its format is newer, the process receives the reason.
 pub(super) async fn first<M: DeserializeOwned>(link: &mut Link) -> anyhow::Result<M> {
     let received = next(link).await;
-    if let Some(newer) = received.as_ref().err().and_then(|it| it.downcast_ref::<NewerFormat>()) {
+    if let Some(newer) =
+        received.as_ref().err().and_then(|error| error.downcast_ref::<NewerFormat>())
+    {
         link.send(&Answer::Refused(newer.to_string()), b"", &[]).await?;
     }
     Ok(received?.message)
@@ -406,8 +438,10 @@ impl Successor {
         mut clients: UnboundedReceiver<HandedClient>,
         done: impl Future<Output = ()>,
     ) -> anyhow::Result<Passed> {
-        let (mut done, mut last) = (std::pin::pin!(done), std::pin::pin!(sleep(Duration::MAX)));
-        let (mut passed, mut releases) = (Passed::Done, Releases::new());
+        let mut done = std::pin::pin!(done);
+        let mut last = std::pin::pin!(sleep(Duration::MAX));
+        let mut passed = Passed::Done;
+        let mut releases = Releases::new();
         loop {
             tokio::select! {
                 biased;

@@ -11,7 +11,7 @@
 
 use tokio::sync::watch;
 
-/// See the module.
+/// The stage of this process in a replacement, which decides whether it can be replaced now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     Busy,

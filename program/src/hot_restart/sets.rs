@@ -16,16 +16,15 @@ use routing::durability::DurabilityForm;
 use tokio::time::timeout;
 
 use super::link::Link;
+use super::old::NotReplaceable;
 
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Fails if held replies would need a new set.
-pub(super) async fn check_settled(shared: &Arc<Shared>) -> Result<(), String> {
+/// Fails if held replies wait for a stalled replica, and would need a new in-sync set. A hot
+/// restart with a version that shares no sets would discard them.
+pub(super) async fn check_settled(shared: &Arc<Shared>) -> Result<(), NotReplaceable> {
     let Some(addr) = actors::backend_conn::stalled_replica(shared).await else { return Ok(()) };
-    Err(format!(
-        "replies wait for the replica {addr} or its primary, and a hot restart with version 0.3.0 would discard them: try again when that \
-         replica has caught up or is not in sync any more"
-    ))
+    Err(NotReplaceable::StalledReplica { addr: addr.to_string() })
 }
 
 /// Starts the side of the new process, and returns the socket for the old one.

@@ -29,7 +29,7 @@ use super::progress::{Progress, Stage};
 /// How long a new process that neither replaces this one nor ends delays the next one.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// See the module.
+/// Starts the new process that replaces this one when SIGUSR2 arrives.
 struct Spawner {
     program: PathBuf,
     /// Whether a signal waits.
@@ -76,7 +76,11 @@ impl Spawner {
         let Some((process, deadline)) = &mut self.starting else { return pending().await };
         let pid = process.pid.as_raw_nonzero().get();
         if timeout_at(*deadline, process.ended()).await.is_ok() {
-            error!(self.log, "the new process has ended: see its messages on standard error"; "pid" => pid);
+            error!(
+                self.log,
+                "the new process has ended: see its messages on standard error";
+                "pid" => pid
+            );
         } else {
             warn!(self.log, "the new process has not replaced this one in time: end it if it hangs";
                 "pid" => pid);
@@ -104,7 +108,11 @@ impl Spawner {
                     let _ = kill_process(process.pid, Signal::TERM);
                 }
                 if take(&mut self.is_requested) {
-                    info!(self.log, "signal ignored: the proxy is shutting down"; "signal" => "SIGUSR2");
+                    info!(
+                        self.log,
+                        "signal ignored: the proxy is shutting down";
+                        "signal" => "SIGUSR2"
+                    );
                 }
             }
         }
@@ -119,7 +127,11 @@ impl Spawner {
                 self.starting = Some((process, Instant::now() + START_TIMEOUT));
             }
             Err(error) => {
-                error!(self.log, "the new process cannot be started"; "error" => format!("{error:#}"));
+                error!(
+                    self.log,
+                    "the new process cannot be started";
+                    "error" => format!("{error:#}")
+                );
             }
         }
     }

@@ -59,8 +59,9 @@ pub(crate) fn raise_open_files(config: &Config, log: &Logger) -> anyhow::Result<
         rlimit::increase_nofile_limit(u64::MAX).context("raise the open files limit")?;
     if open_files < config.open_files_min as u64 {
         bail!(
-            "the limit of open files is {open_files}, but `open_files_min` (--ulimit) is {}: raise the \
-             hard limit (`ulimit -Hn`, `LimitNOFILE=` of systemd) or reduce `open_files_min`",
+            "the limit of open files is {open_files}, but `open_files_min` (--ulimit) is {}: \
+             raise the hard limit (`ulimit -Hn`, `LimitNOFILE=` of systemd) or reduce \
+             `open_files_min`",
             config.open_files_min
         );
     }

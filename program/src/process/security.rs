@@ -71,7 +71,8 @@ impl Security {
             warn!(log, "a file needs attention"; "problem" => problem);
         }
         if !self.files.statuses().is_empty() {
-            let (files, log) = (self.files.clone(), log.clone());
+            let files = self.files.clone();
+            let log = log.clone();
             let thread = std::thread::Builder::new().name("files".to_owned());
             thread.spawn(move || reload(&files, &log)).context("start a thread")?;
         }

@@ -138,7 +138,7 @@ fn addr_in(path: &NodePath, stored: &[u8]) -> anyhow::Result<String> {
     Ok(admin_addr)
 }
 
-/// See the module.
+/// Registers this proxy with a dashboard, and signs it off.
 pub(crate) struct Registrar<'a> {
     source: Option<Source>,
     admin_addr: &'a str,
@@ -155,7 +155,8 @@ impl<'a> Registrar<'a> {
         shared: &'a Shared,
         log: &'a Logger,
     ) -> Self {
-        let (admin_addr, registration) = (&model.admin_addr, Arc::clone(registration));
+        let admin_addr = &model.admin_addr;
+        let registration = Arc::clone(registration);
         Self { source, admin_addr, registration, shared, log }
     }
 
@@ -165,7 +166,8 @@ impl<'a> Registrar<'a> {
         progress.alone().await;
         let lifecycle = &self.shared.lifecycle;
         let mut has_own_slots = lifecycle.has_started();
-        let (mut failures, mut factor) = (0_u32, 1);
+        let mut failures = 0_u32;
+        let mut factor = 1;
         loop {
             has_own_slots &= self.registration.joined().is_none();
             let is_new = self.source.is_some() && (has_own_slots || !lifecycle.has_started());
@@ -202,7 +204,8 @@ impl<'a> Registrar<'a> {
             return;
         }
         self.registration.end();
-        let (name, password) = (&self.shared.settings.config.product_name, self.password());
+        let name = &self.shared.settings.config.product_name;
+        let password = self.password();
         let mut last_error = anyhow!("no response in time");
         let attempts = async {
             // The last leader first: that needs no session with a coordinator.
@@ -222,8 +225,12 @@ impl<'a> Registrar<'a> {
         match timeout(SIGN_OFF_TIMEOUT, attempts).await {
             Ok(()) => info!(self.log, "the proxy has signed off"),
             Err(_) => {
-                info!(self.log, "the proxy could not sign off: if it does not start again, remove it with \
-                `keyway admin proxies remove --force`"; "error" => format!("{last_error:#}"));
+                info!(
+                    self.log,
+                    "the proxy could not sign off: if it does not start again, remove it with \
+                     `keyway admin proxies remove --force`";
+                    "error" => format!("{last_error:#}")
+                );
             }
         }
     }
@@ -236,8 +243,8 @@ impl<'a> Registrar<'a> {
         // The dashboard starts any proxy that it finds at this address.
         anyhow::ensure!(
             self.shared.lifecycle.is_online(),
-            "the dashboard at `{dashboard}` has started another proxy: `{}` is not the address of this one, see \
-             `host_admin`",
+            "the dashboard at `{dashboard}` has started another proxy: `{}` is not the address of \
+             this one, see `host_admin`",
             self.admin_addr
         );
         self.registration.note_registered();
@@ -266,8 +273,11 @@ impl<'a> Registrar<'a> {
             warn!(self.log, "the dashboard has not put the proxy online yet"; "error" => error,
                 "attempt" => attempt);
         } else if !is_new && attempt == 1 {
-            info!(self.log, "no dashboard queries the proxy: it keeps its slots, and tries to register again";
-                "error" => error);
+            info!(
+                self.log,
+                "no dashboard queries the proxy: it keeps its slots, and tries to register again";
+                "error" => error
+            );
         }
     }
 }

@@ -56,10 +56,14 @@ async fn probe_all(settings: &Settings, backends: Vec<BackendAddr>) -> Vec<Probe
             let setting = password_setting(settings, &addr);
             net::spawn(async move {
                 let report = probe(&addr, &credentials, PROBE_TIMEOUT).await;
-                let report = report.map_err(|error| match error.is_password_refused() {
-                    true => ProbeFailure::PasswordRefused { setting, error: error.to_string() },
-                    false if is_not_permitted(&error) => ProbeFailure::InfoRefused,
-                    false => ProbeFailure::NoResponse(error.to_string()),
+                let report = report.map_err(|error| {
+                    if error.is_password_refused() {
+                        ProbeFailure::PasswordRefused { setting, error: error.to_string() }
+                    } else if is_not_permitted(&error) {
+                        ProbeFailure::InfoRefused
+                    } else {
+                        ProbeFailure::NoResponse(error.to_string())
+                    }
                 });
                 (addr, report)
             })
@@ -140,8 +144,12 @@ fn log_report(
                 warn!(log, "backend is a replica: it will refuse writes"; "backend" => %addr);
             }
             if report.is_cluster && !is_cluster {
-                warn!(log, "backend is a node of a Redis Cluster and will refuse keys of other nodes: use --cluster";
-                    "backend" => %addr);
+                warn!(
+                    log,
+                    "backend is a node of a Redis Cluster and will refuse keys of other nodes: \
+                     use --cluster";
+                    "backend" => %addr
+                );
             }
         }
         Err(ProbeFailure::NoResponse(error)) => {
@@ -149,7 +157,12 @@ fn log_report(
                 "backend" => %addr, "error" => error);
         }
         Err(ProbeFailure::InfoRefused) => {
-            warn!(log, "backend refuses INFO, so its version and role are unknown: give product_user the rule +info"; "backend" => %addr);
+            warn!(
+                log,
+                "backend refuses INFO, so its version and role are unknown: give product_user the \
+                 rule +info";
+                "backend" => %addr
+            );
         }
         Err(ProbeFailure::PasswordRefused { setting, error }) => {
             warn!(log, "backend refuses the password of the proxy: requests to its slots will fail";
@@ -167,16 +180,17 @@ pub(crate) fn check_password(probed: &[Probed]) -> anyhow::Result<()> {
         _ => None,
     });
     let refused = refusals.clone().count();
-    match refusals.next().filter(|_| refused > accepted) {
-        Some((addr, failure)) => {
-            bail!("the servers do not accept the new settings: {addr} {failure}")
-        }
-        None => Ok(()),
+    if refused > accepted
+        && let Some((addr, failure)) = refusals.next()
+    {
+        bail!("the servers do not accept the new settings: {addr} {failure}");
     }
+    Ok(())
 }
 
-/// The same with the slots of the running process, if no backend in `probed` has accepted the password: the configured
-/// nodes of a cluster may be down, and a proxy under a dashboard knows no servers at its start.
+/// Checks the password with the slots of the running process, if no backend in `probed` has
+/// accepted it: the configured nodes of a cluster may be down, and a proxy under a dashboard knows
+/// no servers at its start.
 pub(crate) async fn check_password_again(
     settings: &Settings,
     probed: &[Probed],

@@ -155,7 +155,8 @@ async fn ask_for_online(status: Arc<dyn CoordinatorStatus>, shared: Arc<Shared>,
     if config.topology != Topology::Codis2 || config.dashboard_addr.is_empty() {
         return;
     }
-    let (id, state) = (config.proxy_id.clone(), ProxyState::Online);
+    let id = config.proxy_id.clone();
+    let state = ProxyState::Online;
     let request = Proxy { id, state, ..Proxy::default() };
     let mut last_error = String::new();
     sleep(REQUEST_DELAY).await;

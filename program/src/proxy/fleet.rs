@@ -30,10 +30,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RENEW_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The reason why a proxy lacks a route.
-const TOO_OLD: &str = "it runs an earlier version of Keyway, or Codis, and cannot take part in the moves of this \
-    version: upgrade it first";
+const TOO_OLD: &str = "it runs an earlier version of Keyway, or Codis, and cannot take part in \
+    the moves of this version: upgrade it first";
 
-/// See the module. It cannot be sent to another thread.
+/// The proxies of the product, as the mover reaches them through their admin APIs. It cannot be
+/// sent to another thread.
 pub(crate) struct AdminFleet {
     http: HttpClient,
     product: Rc<Product>,

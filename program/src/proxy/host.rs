@@ -21,7 +21,7 @@ use crate::hot_restart::old::{Replaceable, Successor};
 use crate::proxy::auto_online::Source;
 use crate::proxy::wiring::Proxy;
 
-/// See the module.
+/// The kind of process in which a proxy runs: alone, or together with other proxies.
 pub(crate) enum Host {
     /// It runs no other proxy, and a new process can replace it.
     Single {

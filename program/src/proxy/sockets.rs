@@ -53,13 +53,17 @@ impl Listeners {
                 bind("the admin API", &config.admin_addr).await?,
             ),
         };
-        let (handed, mut others) =
-            (old.map_or(&[][..], |old| &old.others), OtherSockets::default());
+        let handed = old.map_or(&[][..], |old| &old.others);
+        let mut others = OtherSockets::default();
         if !config.tls_listen.is_empty() {
             if !config.is_tls_only() {
                 others.tls = Some(tls_listener(&config.tls_listen, handed).await?);
             }
-            info!(log, "accepting clients with TLS"; "tls_listen" => %others.tls.as_ref().unwrap_or(&clients).local_addr()?);
+            info!(
+                log,
+                "accepting clients with TLS";
+                "tls_listen" => %others.tls.as_ref().unwrap_or(&clients).local_addr()?
+            );
         }
         if let Some(path) = &config.unix_socket {
             let listener =

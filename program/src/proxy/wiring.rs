@@ -99,7 +99,9 @@ impl Launch {
     pub(crate) fn new(start: Start, online: Online, has_dashboard_argument: bool) -> Self {
         let registration = Arc::new(start.registration(has_dashboard_argument));
         let Start { table, state, has_mover, .. } = start;
-        let (predecessor, sentinels, lease) = (None, Vec::new(), None);
+        let predecessor = None;
+        let sentinels = Vec::new();
+        let lease = None;
         Self { table, state, online, predecessor, sentinels, lease, registration, has_mover }
     }
 }
@@ -147,7 +149,7 @@ impl Proxy {
         watch_servers(&shared, &workers, table, &topology, log);
         let cluster = watch_cluster(&shared, &topology, log);
         let sentinels = follow_sentinels(servers, &shared, &topology, log).await?;
-        let journaled = state.as_ref().filter(|_| launch.has_mover);
+        let journaled = if launch.has_mover { state.as_ref() } else { None };
         let mover = journaled.map(|state| mover(state, &shared, &admin, table, log));
         let mover = mover.transpose()?.map(Actor::start);
         let AdminParts { socket: admin_socket, identity, log_level } = admin;
@@ -249,8 +251,9 @@ fn start_listener(
     log: &Logger,
 ) -> anyhow::Result<Addr<ListenerActor>> {
     let has_handshakes = !shared.settings.config.tls_listen.is_empty();
-    let (supervisors, log, descriptor_end) =
-        (supervisors.to_vec(), log.clone(), limits::client_descriptor_end()?);
+    let supervisors = supervisors.to_vec();
+    let log = log.clone();
+    let descriptor_end = limits::client_descriptor_end()?;
     let create = move || {
         ListenerActor::new(shared, supervisors, socket, log)
             .with_sockets(others)
@@ -298,10 +301,13 @@ async fn start_workers(
     topology: &Addr<TopologyActor>,
     log: &Logger,
 ) -> anyhow::Result<(Vec<Arbiter>, Vec<Addr<SupervisorActor>>)> {
-    let (mut arbiters, mut supervisors) = (Vec::new(), Vec::new());
+    let mut arbiters = Vec::new();
+    let mut supervisors = Vec::new();
     for index in 0..workers.count() {
         let arbiter = crate::process::runtime::arbiter().context("start a worker")?;
-        let (workers, table, log) = (workers.clone(), table.clone(), log.clone());
+        let workers = workers.clone();
+        let table = table.clone();
+        let log = log.clone();
         let supervisor = SupervisorActor::start_in_arbiter(&arbiter.handle(), move |_| {
             SupervisorActor::new(index, workers, table, &log)
         });
@@ -347,7 +353,8 @@ fn mover(
 ) -> anyhow::Result<MoverActor> {
     let config = &shared.settings.config;
     let fleet = AdminFleet::new(config, &admin.identity, admin.socket.local_addr()?);
-    let (settings, shared) = (Arc::clone(&shared.settings), Arc::clone(shared));
+    let settings = Arc::clone(&shared.settings);
+    let shared = Arc::clone(shared);
     let dependencies = MoverDependencies {
         fleet: Rc::new(fleet),
         credentials_of: Rc::new(move |addr| settings.credentials_of(addr).clone()),

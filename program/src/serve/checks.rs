@@ -44,7 +44,8 @@ pub(super) fn has(product: &Product, addr: &str) -> bool {
 /// Checks a new address of the dashboard. In a hot restart, the old dashboard still listens on the last one.
 pub(super) async fn dashboard_port(served: &Served) -> Result<()> {
     let StatePath::Directory(dir) = &served.proxy.state_dir else { return Ok(()) };
-    let (file, addr) = (dir.join(DASHBOARD_FILE), &served.dashboard.admin_addr);
+    let file = dir.join(DASHBOARD_FILE);
+    let addr = &served.dashboard.admin_addr;
     if std::fs::read_to_string(file).ok().as_ref() != Some(addr) {
         crate::proxy::sockets::bind("the dashboard", addr).await?;
     }
@@ -76,13 +77,14 @@ pub(super) async fn first_servers(
     let product = unshared_product(served, store, &given, log).await?;
     let saved = SavedSlots::read(dir)?.current.map(|table| primaries(&table)).unwrap_or_default();
     let is_new = product.groups().next().is_none() && saved.is_empty();
-    let (file, text) = (dir.join(SERVERS_FILE), given.join("\n"));
+    let file = dir.join(SERVERS_FILE);
+    let text = given.join("\n");
     let last = std::fs::read_to_string(&file).ok();
     if given.is_empty() {
         return Ok(given);
     }
     let is_known =
-        |addr: &String| has(&product, addr) || saved.iter().any(|it| it.as_str() == addr);
+        |addr: &String| has(&product, addr) || saved.iter().any(|server| server.as_str() == addr);
     // A process that has begun with a hot restart has saved slots, but no list.
     let is_unchanged = last.as_ref().map_or(!saved.is_empty(), |last| *last == text);
     if is_new {
@@ -98,12 +100,16 @@ pub(super) async fn first_servers(
                 )),
                 error => error.into(),
             })?;
-        for addr in addrs.iter().filter(|_| !served.proxy.allow_stray_keys) {
+        let to_sample = if served.proxy.allow_stray_keys { &[] } else { &addrs[..] };
+        for addr in to_sample {
             if let Ok(Some(slots)) = timeout(ANSWER_TIMEOUT, sampled_slots(served, addr)).await
                 && let Some(gap) = unlikely_gap(&slots)
             {
                 return Err(refused(format!(
-                    "{addr} seems to be one of several servers of a product: its keys leave out slots {}-{}. A new product would hide the keys of the others. Start with the earlier `state_dir` or coordinator, or without servers to restore a backup. If this server has all keys, set KEYWAY_ALLOW_STRAY_KEYS=true",
+                    "{addr} seems to be one of several servers of a product: its keys leave out \
+                     slots {}-{}. A new product would hide the keys of the others. Start with the \
+                     earlier `state_dir` or coordinator, or without servers to restore a backup. \
+                     If this server has all keys, set KEYWAY_ALLOW_STRAY_KEYS=true",
                     gap.start,
                     gap.end - 1
                 )));
@@ -111,7 +117,8 @@ pub(super) async fn first_servers(
         }
     } else if !is_unchanged && !given.iter().any(is_known) {
         return Err(refused(format!(
-            "the product `{}` in {} has none of the given servers: start without servers to serve it, or choose another --product-name for a new one",
+            "the product `{}` in {} has none of the given servers: start without servers to serve \
+             it, or choose another --product-name for a new one",
             store.product_name, store.place
         )));
     }
@@ -130,7 +137,8 @@ async fn unshared_product(
     given: &[String],
     log: &Logger,
 ) -> Result<Product> {
-    let (has_coordinator, mut end) = (matches!(store.place, Place::Coordinator { .. }), None);
+    let has_coordinator = matches!(store.place, Place::Coordinator { .. });
+    let mut end = None;
     loop {
         let product = match store.read().await {
             Err(RelocationError::Refused(text)) => return Err(refused(text)),
@@ -152,7 +160,9 @@ async fn unshared_product(
         let Some((server, peer)) = other_dashboard(served, addrs).await else { return Ok(product) };
         if Instant::now() >= *end.get_or_insert(Instant::now() + PATIENCE) {
             return Err(refused(format!(
-                "another dashboard manages {server}: it is connected from {peer}. Two products would hide each other's keys. Add a proxy with `keyway proxy --dashboard`, or give all machines the same coordinator, beginning with the one that runs"
+                "another dashboard manages {server}: it is connected from {peer}. Two products \
+                 would hide each other's keys. Add a proxy with `keyway proxy --dashboard`, or \
+                 give all machines the same coordinator, beginning with the one that runs"
             )));
         }
         sleep(PAUSE).await;
@@ -164,7 +174,8 @@ async fn other_dashboard(
     served: &Served,
     addrs: BTreeSet<&String>,
 ) -> Option<(BackendAddr, String)> {
-    let (logins, mut questions) = (crate::dashboard::logins(&served.dashboard), JoinSet::new());
+    let logins = crate::dashboard::logins(&served.dashboard);
+    let mut questions = JoinSet::new();
     for addr in addrs.into_iter().filter_map(|addr| addr.parse::<BackendAddr>().ok()) {
         let credentials = logins.of(addr.as_str());
         questions.spawn_local(timeout(ANSWER_TIMEOUT, async move {
@@ -185,7 +196,8 @@ async fn sampled_slots(served: &Served, addr: &BackendAddr) -> Option<BTreeSet<u
     let credentials = crate::dashboard::logins(&served.dashboard).of(addr.as_str());
     let mut client =
         Connector::new(addr).with_credentials(&credentials).connect(REPLY_BYTES_MAX).await.ok()?;
-    let (info, mut slots) = (client.info("keyspace").await.ok()?, BTreeSet::new());
+    let info = client.info("keyspace").await.ok()?;
+    let mut slots = BTreeSet::new();
     for database in info.lines().filter_map(|line| line.strip_prefix("db")?.split(':').next()) {
         client.execute(&[b"SELECT", database.as_bytes()]).await.ok()?;
         let reply = client.execute(&[b"SCAN", b"0", b"COUNT", b"2000"]).await.ok()?;

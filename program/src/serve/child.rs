@@ -26,7 +26,7 @@ const RESTART_PAUSE: Duration = Duration::from_secs(1);
 /// How often a new process checks whether the old dashboard has ended.
 const PORT_PERIOD: Duration = Duration::from_millis(50);
 
-/// See the module.
+/// The process of the dashboard, which `keyway serve` starts, restarts and stops.
 pub(super) struct Child {
     brief: Brief,
     running: Option<(std::process::Child, UnixStream)>,
@@ -96,7 +96,9 @@ impl Child {
     async fn ended(&mut self) {
         while let Some((process, socket)) = &mut self.running {
             tokio::select! {
-                _ = self.hangups.recv() => { let _ = kill_process(Pid::from_child(process), Signal::HUP); }
+                _ = self.hangups.recv() => {
+                    let _ = kill_process(Pid::from_child(process), Signal::HUP);
+                }
                 read = socket.read_u8() => if read.is_err() { return },
             }
         }

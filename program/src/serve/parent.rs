@@ -29,7 +29,7 @@ pub(crate) struct Brief {
     pub(super) first_servers: Vec<String>,
 }
 
-/// See the module.
+/// The process of `keyway serve`, as the dashboard that it has started sees it.
 pub(crate) struct Parent {
     pub(crate) brief: Brief,
     ended: oneshot::Receiver<()>,

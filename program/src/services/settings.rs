@@ -133,7 +133,8 @@ pub(crate) fn load(args: &ProxyArgs, path: &Path) -> Result<Loaded, Failure> {
         let loaded = common.load(own.clone()).map_err(refused)?;
         if let Some((name, _)) = OWN.iter().find(|(_, of)| of(&own) != of(&loaded.config)) {
             return Err(Failure::Usage(usage_error(&format!(
-                "the setting `{name}` differs between services: remove its flag or environment variable"
+                "the setting `{name}` differs between services: remove its flag or environment \
+                 variable"
             ))));
         }
         if let Some(name) = unsupported(&loaded.config) {

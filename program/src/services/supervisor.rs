@@ -105,7 +105,7 @@ impl Supervisor {
         sockets: ProcessSockets,
         old: Option<OldServices>,
     ) -> anyhow::Result<Self> {
-        let pidfile = process.pidfile.as_deref().filter(|_| old.is_none());
+        let pidfile = if old.is_none() { process.pidfile.as_deref() } else { None };
         let pidfile = pidfile.map(PidFile::create).transpose()?;
         let (sender, events) = channel(EVENTS_WAITING_MAX);
         Ok(Self {
@@ -160,9 +160,11 @@ impl Supervisor {
                     None => std::future::pending().await,
                 }
             };
-            let sockets = self.sockets.as_ref().filter(|_| self.is_replaceable());
+            let sockets = if self.is_replaceable() { self.sockets.as_ref() } else { None };
             tokio::select! {
-                Some(link) = async { sockets?.accept().await } => self.offer(link, &mut signals).await,
+                Some(link) = async { sockets?.accept().await } => {
+                    self.offer(link, &mut signals).await;
+                }
                 Some((from, event)) = self.events.recv() => self.handle(from, event).await,
                 Ok(()) = found.changed(), if !self.is_stopping => {
                     let services = found.borrow_and_update().clone();
@@ -224,8 +226,11 @@ impl Supervisor {
         };
         let removed: Vec<String> = self.entries.iter().filter_map(is_removed).collect();
         for name in removed {
-            info!(self.process.log, "service removed by the management server: its clients are disconnected";
-                "service" => &name);
+            info!(
+                self.process.log,
+                "service removed by the management server: its clients are disconnected";
+                "service" => &name
+            );
             if let Some(entry) = self.entries.remove(&name) {
                 self.ending_relays.extend(entry.stop(self.process.config.shutdown_timeout));
             }
@@ -234,15 +239,23 @@ impl Supervisor {
             match self.entries.get_mut(&name) {
                 Some(entry) if entry.is_static => {
                     if entry.wanted != service && self.shadowed.insert(name.clone()) {
-                        warn!(self.process.log, "service of the management server ignored: `static_services` has \
-                            one with the same name"; "service" => name);
+                        warn!(
+                            self.process.log,
+                            "service of the management server ignored: `static_services` has one \
+                             with the same name";
+                            "service" => name
+                        );
                     }
                     continue;
                 }
                 Some(entry) if entry.wanted == service => continue,
                 Some(entry) => entry.want(service),
                 None => {
-                    info!(self.process.log, "service added by the management server"; "service" => &name);
+                    info!(
+                        self.process.log,
+                        "service added by the management server";
+                        "service" => &name
+                    );
                     self.entries.insert(name.clone(), Entry::new(service, false));
                 }
             }
@@ -264,8 +277,11 @@ impl Supervisor {
                 match starting {
                     Some((entry, starting)) => {
                         if entry.running.is_some() {
-                            info!(self.process.log, "service changed: a new proxy takes over its clients";
-                                "service" => &name);
+                            info!(
+                                self.process.log,
+                                "service changed: a new proxy takes over its clients";
+                                "service" => &name
+                            );
                         }
                         entry.replace(Running::new(starting, proxy));
                     }
@@ -291,12 +307,15 @@ impl Supervisor {
     /// Called when a thread has ended.
     fn ended(&mut self, name: &str, thread: u64, ended: anyhow::Result<()>) {
         let entry = self.entries.get_mut(name);
-        let was_running = entry
-            .as_ref()
-            .is_some_and(|it| it.running.as_ref().is_some_and(|it| it.thread == thread));
+        let was_running = entry.as_ref().is_some_and(|entry| {
+            entry.running.as_ref().is_some_and(|running| running.thread == thread)
+        });
         // An attempt that fails during the shutdown is no failure of the shutdown.
         let was_attempt = self.attempts.remove(&thread);
-        if entry.and_then(|it| it.starting.take_if(|it| it.thread == thread)).is_some() {
+        if entry
+            .and_then(|entry| entry.starting.take_if(|starting| starting.thread == thread))
+            .is_some()
+        {
             self.not_started(
                 name,
                 ended.err().unwrap_or_else(|| anyhow::anyhow!("it was stopped")),
@@ -349,7 +368,10 @@ impl Supervisor {
 
     /// Starts a proxy if a service needs a new one, or starts or updates its relay.
     async fn advance(&mut self, name: &str) {
-        let Some(entry) = self.entries.get_mut(name).filter(|_| !self.is_stopping) else { return };
+        if self.is_stopping {
+            return;
+        }
+        let Some(entry) = self.entries.get_mut(name) else { return };
         if entry.retry_at.is_some() || entry.starting.is_some() || entry.is_up_to_date() {
             return;
         }
@@ -360,7 +382,8 @@ impl Supervisor {
             return;
         }
         self.threads_total += 1;
-        let (thread, events) = (self.threads_total, self.sender.clone());
+        let thread = self.threads_total;
+        let events = self.sender.clone();
         let reporter = Reporter { service: name.to_owned(), thread, events };
         let services = self
             .entries

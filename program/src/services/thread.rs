@@ -55,7 +55,7 @@ pub(super) struct Start {
 pub(super) enum Before {
     /// It is a new service.
     None,
-    /// The same single server, which belongs to no cluster.
+    /// The service keeps its single server, which belongs to no cluster.
     SameServer,
     /// Some of the same nodes of a cluster, or the same server of an unknown kind.
     SameNodes,

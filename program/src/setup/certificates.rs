@@ -67,11 +67,12 @@ pub(super) fn issue(
     }
     let key = KeyPair::from_pem(&new_key.clone().map_or_else(stored_key, Ok)?);
     let key = key.context("read ca.key")?;
-    let (certificate, public) =
-        (CertificateDer::from_pem_slice(site.authority.as_bytes())?, key.der_bytes());
+    let certificate = CertificateDer::from_pem_slice(site.authority.as_bytes())?;
+    let public = key.der_bytes();
     ensure!(
         certificate.windows(public.len()).any(|part| part == public),
-        "ca.key is not the key of this site's authority, so no machine would accept its certificates"
+        "ca.key is not the key of this site's authority, so no machine would accept its \
+         certificates"
     );
     let issuer = Issuer::new(authority_parameters(&site.name, site.earlier_authorities)?, key);
     if is_due(&site.operator) {

@@ -69,7 +69,8 @@ impl Directory {
             let mut entries = fs::read_dir(&self.path)?;
             ensure!(
                 entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == PLAN)),
-                "`{}` has files, but no {RECORD}: restore that file, or name a new directory for a new site",
+                "`{}` has files, but no {RECORD}: restore that file, or name a new directory for \
+                 a new site",
                 self.path.display()
             );
             return Ok(None);

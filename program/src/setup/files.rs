@@ -17,7 +17,8 @@ pub(super) type Files = BTreeMap<String, String>;
 const BACKUP_TIMES: [&str; 2] = ["03:00", "05:00"];
 
 /// For the unit of a cache's server.
-const WITHOUT_SNAPSHOT: &str = "# A synchronization may have left a snapshot, whose keys are outdated.\nExecStartPre=rm -f dump.rdb\n";
+const WITHOUT_SNAPSHOT: &str = "# A synchronization may have left a snapshot, whose keys are \
+    outdated.\nExecStartPre=rm -f dump.rdb\n";
 
 /// For the unit of any other server.
 const PARKED_START: &str = "\
@@ -90,9 +91,12 @@ impl Values {
 
     /// Replaces each `@NAME@`, but none in a value.
     fn fill(&self, template: &str) -> String {
-        let (mut text, mut rest) = (String::new(), template);
+        let mut text = String::new();
+        let mut rest = template;
         while let Some((before, after)) = rest.split_once('@') {
-            let found = after.split_once('@').and_then(|(name, it)| Some((self.0.get(name)?, it)));
+            let found = after
+                .split_once('@')
+                .and_then(|(name, after_name)| Some((self.0.get(name)?, after_name)));
             let (value, next) = found.map_or(("@", after), |(value, next)| (value, next));
             text.extend([before, value]);
             rest = next;
@@ -103,10 +107,12 @@ impl Values {
 
 /// As one word of a shell.
 pub(super) fn quoted(text: &str) -> String {
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "/._-:".contains(it);
-    match text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
+    let is_plain =
+        |character: char| character.is_ascii_alphanumeric() || "/._-:".contains(character);
+    if text.chars().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }
 
@@ -116,7 +122,8 @@ fn list(items: impl IntoIterator<Item = String>) -> String {
 
 /// `root`: the absolute path of the directory.
 pub(super) fn of(site: &Site, root: &str) -> Result<Files> {
-    let members = |form: fn(&str) -> String| site.members().map(move |it| form(&it.bracketed()));
+    let members =
+        |form: fn(&str) -> String| site.members().map(move |host| form(&host.bracketed()));
     let joined = |form| Vec::from_iter(members(form)).join(",");
     let server = if site.program == Program::Valkey { "valkey" } else { "redis" };
     let values = Values(BTreeMap::from([
@@ -161,7 +168,7 @@ pub(super) fn of(site: &Site, root: &str) -> Result<Files> {
         (format!("{BALANCER_FOLDER}/keyway-ca.crt"), site.trusted_authorities()),
     ]);
     for (place, machine) in site.machines.iter().enumerate() {
-        let backup_time = BACKUP_TIMES.get(place).copied().filter(|_| !site.is_cache);
+        let backup_time = if site.is_cache { None } else { BACKUP_TIMES.get(place).copied() };
         let own = of_machine(site, machine, backup_time, &values).into_iter();
         files.extend(own.map(|(path, text)| (format!("{}/{path}", machine.host), text)));
     }
@@ -169,9 +176,10 @@ pub(super) fn of(site: &Site, root: &str) -> Result<Files> {
 }
 
 fn logins(site: &Site) -> String {
-    match site.existing.is_empty() {
-        true => String::new(),
-        false => format!("server_logins = {}\n", list(site.existing.clone())),
+    if site.existing.is_empty() {
+        String::new()
+    } else {
+        format!("server_logins = {}\n", list(site.existing.clone()))
     }
 }
 
@@ -265,7 +273,8 @@ fn keyway_settings(site: &Site, host: &Host, values: &Values) -> String {
         settings.extend(["client_addr = \"", &balancer.bracketed(), ":6379\"\n"]);
     }
     if host.ip().is_none() {
-        settings += "proxy_addr = \"0.0.0.0:19000\"\nadmin_addr = \"0.0.0.0:11080\"\ndashboard_listen = \"0.0.0.0:18080\"\n";
+        settings += "proxy_addr = \"0.0.0.0:19000\"\nadmin_addr = \
+            \"0.0.0.0:11080\"\ndashboard_listen = \"0.0.0.0:18080\"\n";
     }
     settings
 }
@@ -300,7 +309,8 @@ fn of_machine(
     let mut local =
         Vec::from_iter(site.ports().map(|port| format!("keyway-server@{port}.service")));
     local.extend(has_etcd.then(|| "keyway-etcd.service".to_owned()));
-    let (local, timer) = (local.join(" "), backup_time.map_or("", |_| " keyway-backup.timer"));
+    let local = local.join(" ");
+    let timer = if backup_time.is_some() { " keyway-backup.timer" } else { "" };
     let etcd = if has_etcd { " etcd" } else { "" };
     let restic_variables = if backup_time.is_some() { site.restic.as_ref() } else { None };
     let restic = if restic_variables.is_some() { " restic" } else { "" };

@@ -8,10 +8,22 @@ use serde::{Deserialize, Serialize};
 
 const NAME_BYTES_MAX: usize = 253;
 
-/// See the module.
+/// The IP address or the host name of a machine, checked so that it needs no quoting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) struct Host(String);
+
+/// Why a text is not a [`Host`].
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum HostError {
+    #[error("other machines cannot connect to this address")]
+    Unspecified,
+    #[error(
+        "give an IP address, or a host name of letters, digits, `-` and `.`, without a user or a \
+         port"
+    )]
+    Malformed,
+}
 
 impl Host {
     pub(crate) fn as_str(&self) -> &str {
@@ -22,7 +34,7 @@ impl Host {
         self.0.parse().ok()
     }
 
-    /// As it stands before a port.
+    /// The host as it is written before a port: an IPv6 address gets brackets.
     pub(super) fn bracketed(&self) -> String {
         if self.0.contains(':') { format!("[{self}]") } else { self.0.clone() }
     }
@@ -34,37 +46,37 @@ impl Host {
 }
 
 impl FromStr for Host {
-    type Err = String;
+    type Err = HostError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, HostError> {
         if let Ok(ip) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
-            return match ip.is_unspecified() {
-                true => Err("other machines cannot connect to this address".to_owned()),
-                false => Ok(Self(ip.to_string())),
-            };
+            if ip.is_unspecified() {
+                return Err(HostError::Unspecified);
+            }
+            return Ok(Self(ip.to_string()));
         }
         // Certificates have a name without the dot of the root.
         let text = text.strip_suffix('.').unwrap_or(text);
         let is_label = |label: &str| {
-            label.starts_with(|it: char| it.is_ascii_alphanumeric())
-                && label.chars().all(|it| it.is_ascii_alphanumeric() || it == '-')
+            label.starts_with(|first: char| first.is_ascii_alphanumeric())
+                && label
+                    .chars()
+                    .all(|character| character.is_ascii_alphanumeric() || character == '-')
         };
         let last = text.rsplit('.').next().unwrap_or_default();
-        let is_name =
-            text.split('.').all(is_label) && last.contains(|it: char| !it.is_ascii_digit());
+        let is_name = text.split('.').all(is_label)
+            && last.contains(|character: char| !character.is_ascii_digit());
         if !is_name || text.len() > NAME_BYTES_MAX {
-            return Err("give an IP address, or a host name of letters, digits, `-` and `.`, \
-                        without a user or a port"
-                .to_owned());
+            return Err(HostError::Malformed);
         }
         Ok(Self(text.to_ascii_lowercase()))
     }
 }
 
 impl TryFrom<String> for Host {
-    type Error = String;
+    type Error = HostError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, HostError> {
         text.parse()
     }
 }

@@ -154,7 +154,8 @@ impl Site {
         let count = self.machines.len();
         ensure!(
             (ETCD_MEMBERS..=MACHINES_MAX).contains(&count),
-            "a site has {ETCD_MEMBERS} to {MACHINES_MAX} machines, so that it survives the loss of one. On one machine, run `keyway serve`"
+            "a site has {ETCD_MEMBERS} to {MACHINES_MAX} machines, so that it survives the loss \
+             of one. On one machine, run `keyway serve`"
         );
         ensure!(
             usize::from(self.replicas) < count,
@@ -185,12 +186,15 @@ impl Site {
     }
 
     fn change_options(&mut self, args: &SiteTask) -> Result<()> {
-        let is_plain = |it: char| it.is_ascii_alphanumeric() || matches!(it, '-' | '_' | '.');
+        let is_plain = |character: char| {
+            character.is_ascii_alphanumeric() || matches!(character, '-' | '_' | '.')
+        };
         ensure!(
-            self.name.starts_with(|it: char| it.is_ascii_alphanumeric())
+            self.name.starts_with(|first: char| first.is_ascii_alphanumeric())
                 && self.name.chars().all(is_plain)
                 && self.name.len() <= 40,
-            "the name must have up to 40 letters, digits, `-`, `_` and `.`, and begin with a letter or digit"
+            "the name must have up to 40 letters, digits, `-`, `_` and `.`, and begin with a \
+             letter or digit"
         );
         ensure!(
             args.name.as_ref().is_none_or(|name| *name == self.name),
@@ -199,11 +203,13 @@ impl Site {
         );
         ensure!(
             self.is_cache || !args.cache,
-            "this site is no cache: its servers would lose their files, and evict keys. Make a new site for a cache"
+            "this site is no cache: its servers would lose their files, and evict keys. Make a \
+             new site for a cache"
         );
         ensure!(
             args.replicas.is_none_or(|count| count >= self.replicas),
-            "the groups have {} replicas. To have fewer, edit groups.toml, apply it, and disable the unused servers",
+            "the groups have {} replicas. To have fewer, edit groups.toml, apply it, and disable \
+             the unused servers",
             self.replicas
         );
         self.replicas = args.replicas.unwrap_or(self.replicas);
@@ -229,7 +235,8 @@ impl Site {
                 url.database == 0 && !url.addr.starts_with('/'),
                 "--existing needs a host and a port, without a database: all databases move"
             );
-            self.existing.retain(|it| it.parse().is_ok_and(|it: BackendUrl| it.addr != url.addr));
+            let is_other_server = |known: BackendUrl| known.addr != url.addr;
+            self.existing.retain(|login| login.parse().is_ok_and(is_other_server));
             self.existing.push(login_of(text, &url));
         }
         Ok(())
@@ -237,14 +244,19 @@ impl Site {
 
     fn add(&mut self, hosts: &[Host]) -> Result<()> {
         let omitted = self.hosts().find(|host| !hosts.contains(host));
-        if let Some(omitted) = omitted.filter(|_| self.hosts().any(|host| hosts.contains(host))) {
+        if let Some(omitted) = omitted
+            && self.hosts().any(|host| hosts.contains(host))
+        {
             bail!(
                 "{omitted} is missing from the list. To add a machine, name only the new one; to \
                  replace one, add --replace {omitted}; to remove one, give only --remove {omitted}"
             );
         }
         for (place, host) in hosts.iter().enumerate() {
-            ensure!(!hosts.iter().take(place).any(|it| it == host), "{host} is listed twice");
+            ensure!(
+                !hosts.iter().take(place).any(|earlier| earlier == host),
+                "{host} is listed twice"
+            );
             if !self.has(host) {
                 self.machines.push(Machine { host: host.clone(), identity: Identity::default() });
             }

@@ -42,29 +42,33 @@ impl std::error::Error for OtherState {}
 
 impl fmt::Display for OtherState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (dir, slot) = (self.dir.display(), self.slot.number());
-        let (there, here) = (self.there.join(" and "), self.here.join(" and "));
+        let dir = self.dir.display();
+        let slot = self.slot.number();
+        let there = self.there.join(" and ");
+        let here = self.here.join(" and ");
         writeln!(
             f,
-            "`{dir}` has other slots for these servers, so clients could miss keys: slot {slot} is on {there}, \
-             but this proxy would use {here}\n\
+            "`{dir}` has other slots for these servers, so clients could miss keys: slot {slot} \
+             is on {there}, but this proxy would use {here}\n\
              each `product_name` and `admin_addr` has its own default `state_dir`"
         )?;
         match &self.own_dir {
             Some(own) => writeln!(
                 f,
-                "if this proxy replaces the stopped proxy of that directory, take over its state:\n  \
-                 mv \"{dir}\"/*.json \"{}\"",
+                "if this proxy replaces the stopped proxy of that directory, take over its \
+                 state:\n  mv \"{dir}\"/*.json \"{}\"",
                 own.display()
             )?,
             None => writeln!(
                 f,
-                "if this proxy replaces the stopped proxy of that directory, set KEYWAY_STATE_DIR=\"{dir}\""
+                "if this proxy replaces the stopped proxy of that directory, set \
+                 KEYWAY_STATE_DIR=\"{dir}\""
             )?,
         }
         write!(
             f,
-            "to run both proxies, start with the same slots:\n  keyway proxy --fillslots \"{dir}/{SLOTS_FILE}\"\n\
+            "to run both proxies, start with the same slots:\n  keyway proxy --fillslots \
+             \"{dir}/{SLOTS_FILE}\"\n\
              if that directory is outdated, delete its slots:\n  rm \"{dir}\"/*.json\n\
              to start without access to such keys, set KEYWAY_ALLOW_STRAY_KEYS=true"
         )
@@ -151,7 +155,8 @@ fn check_rules(table: &SlotTable, others: &[Stored]) -> Result<(), RefusedStart>
 /// Refuses a first start over servers that a dashboard manages. Even equal slots would miss its next migration.
 fn check_not_joined(table: &SlotTable, others: &[Stored]) -> Result<(), RefusedStart> {
     let own = all_servers(table);
-    let has_own = |other: &&Stored| all_servers(&other.current).iter().any(|it| own.contains(it));
+    let has_own =
+        |other: &&Stored| all_servers(&other.current).iter().any(|server| own.contains(server));
     let refusal = |other: &Stored| {
         Some(RefusedStart::joined(&other.dir, &read_joined(&other.dir).ok().flatten()?))
     };
@@ -196,7 +201,7 @@ fn at_restart<'a>(
         return None;
     }
     // The time of the first start says nothing about the age of its slots.
-    let changed_at = saved_at.filter(|_| !is_same(table, first));
+    let changed_at = if is_same(table, first) { None } else { saved_at };
     let agree = |a, b| find_slot(a, b, |a, b| servers(a) != servers(b)).is_none();
     let is_related = |other: &'a Stored| {
         agree(&other.first, first) || agree(&other.first, table) || agree(&other.current, table)
@@ -228,7 +233,11 @@ fn servers(assignment: &SlotAssignment) -> Vec<String> {
 }
 
 fn all_servers(table: &SlotTable) -> Vec<String> {
-    super::primaries(table).into_iter().chain(super::sources(table)).map(|it| name(&it)).collect()
+    super::primaries(table)
+        .into_iter()
+        .chain(super::sources(table))
+        .map(|addr| name(&addr))
+        .collect()
 }
 
 /// An address, with one spelling for this machine.

@@ -153,7 +153,8 @@ fn filled(forms: &[SlotForm]) -> anyhow::Result<SlotTable> {
 pub(crate) fn load(args: &ProxyArgs, config: &Config) -> Result<Slots, Failure> {
     check_source(args, config)?;
     if let Some(path) = &args.fillslots {
-        let (name, text) = (path.display().to_string(), read(path)?);
+        let name = path.display().to_string();
+        let text = read(path)?;
         let slots = slots::parse_file(&name, &text, KEY_SPACE)
             .map_err(|error| Failure::Settings(error.into()))?;
         return Ok(Slots::Filled(
@@ -169,7 +170,8 @@ pub(crate) fn load(args: &ProxyArgs, config: &Config) -> Result<Slots, Failure> 
         return match database.map_err(|error| Failure::Usage(usage_error(&error.to_string())))? {
             0 => Ok(Slots::Cluster(cluster)),
             _ => Err(Failure::Usage(usage_error(
-                "remove the database from the URL: clients of a Redis Cluster choose it with SELECT",
+                "remove the database from the URL: clients of a Redis Cluster choose it with \
+                 SELECT",
             ))),
         };
     }
@@ -207,7 +209,8 @@ fn check_source(args: &ProxyArgs, config: &Config) -> Result<(), Failure> {
     match args.slots_argument() {
         Some(argument) if topology.is_in_coordinator() => {
             Err(Failure::Usage(usage_error(&format!(
-                "{argument} cannot be used with topology `{topology}`: the slots come from the coordinator"
+                "{argument} cannot be used with topology `{topology}`: the slots come from the \
+                 coordinator"
             ))))
         }
         None if !topology.is_in_coordinator()
@@ -217,8 +220,9 @@ fn check_source(args: &ProxyArgs, config: &Config) -> Result<(), Failure> {
             && config.dashboards.is_empty() =>
         {
             Err(Failure::Usage(usage_error(
-                "no servers given: try `keyway proxy HOST:PORT HOST:PORT`, set KEYWAY_SERVERS, or use \
-                 --cluster, --fillslots, --dashboard, --filesystem, --zookeeper, --etcd, --topology or --config",
+                "no servers given: try `keyway proxy HOST:PORT HOST:PORT`, set KEYWAY_SERVERS, or \
+                 use --cluster, --fillslots, --dashboard, --filesystem, --zookeeper, --etcd, \
+                 --topology or --config",
             )))
         }
         _ => Ok(()),

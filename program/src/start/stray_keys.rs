@@ -63,11 +63,13 @@ pub(crate) async fn check(
         if report.databases.is_empty() {
             continue;
         }
-        let (addr, databases) = (addr.clone(), report.databases.clone());
-        let (credentials, table) = (settings.credentials_of(&addr).clone(), table.clone());
+        let addr = addr.clone();
+        let databases = report.databases.clone();
+        let credentials = settings.credentials_of(&addr).clone();
+        let table = table.clone();
         tasks.push(net::spawn(async move {
             let mut examined =
-                Examined::new(addr.clone(), databases.iter().map(|it| it.keys).sum());
+                Examined::new(addr.clone(), databases.iter().map(|database| database.keys).sum());
             let placement = table.placement();
             let visit = |database, key: &[u8]| {
                 examined.add(key, placement.of(database).current_slot_of(key), &table);
@@ -118,20 +120,20 @@ fn explain(servers: &[Examined], given: &[BackendAddr], config: &Config) -> Stri
     {
         let _ = writeln!(
             text,
-            "{addr} (keys: {keys}): {strays} of {count} examined keys, such as `{example}`, are in slots that \
-             other servers would get, so clients could not access them"
+            "{addr} (keys: {keys}): {strays} of {count} examined keys, such as `{example}`, are \
+             in slots that other servers would get, so clients could not access them"
         );
     }
     match order(servers) {
         Some(order) => {
             let added: Vec<_> = given.iter().filter(|addr| !order.contains(addr)).collect();
-            text.push_str(match added.is_empty() {
-                true => "these servers already share the slots in another order:\n  keyway proxy",
-                false => {
-                    "start with the servers that have keys, then move slots to the others:\n  \
-                     keyway proxy"
-                }
-            });
+            let advice = if added.is_empty() {
+                "these servers already share the slots in another order:\n  keyway proxy"
+            } else {
+                "start with the servers that have keys, then move slots to the others:\n  \
+                 keyway proxy"
+            };
+            text.push_str(advice);
             let _ = write!(text, " {}", Listed(&order, " "));
             let admin = &config.admin_addr;
             let is_default = *admin == Config::default().admin_addr;
@@ -156,7 +158,8 @@ fn explain(servers: &[Examined], given: &[BackendAddr], config: &Config) -> Stri
 
 /// The servers with keys in the order in which each would get the slots of its keys, if there is one.
 fn order(servers: &[Examined]) -> Option<Vec<BackendAddr>> {
-    let mut servers: Vec<&Examined> = servers.iter().filter(|it| !it.slots.is_empty()).collect();
+    let mut servers: Vec<&Examined> =
+        servers.iter().filter(|server| !server.slots.is_empty()).collect();
     servers.sort_by_key(|server| server.slots.first());
     let order: Vec<BackendAddr> = servers.iter().map(|server| server.addr.clone()).collect();
     let table = SlotTable::spread(&order).ok()?;

@@ -28,7 +28,7 @@ pub(super) enum StateFile {
 
 type FileWrite = Box<dyn Fn() -> io::Result<()> + Send>;
 
-/// See the module.
+/// Writes the state files in the background, so that a full or slow disk delays no failover.
 #[derive(Default)]
 pub(super) struct BackgroundWriter {
     unsaved: Mutex<Unsaved>,
@@ -52,7 +52,10 @@ impl BackgroundWriter {
             let writer = Arc::clone(self);
             std::thread::Builder::new().name("state".to_owned()).spawn(move || writer.run())?;
             unsaved.since = Some(Instant::now());
-            drop(self.finished.wait_timeout_while(unsaved, PATIENCE, |it| it.since.is_some()));
+            drop(
+                self.finished
+                    .wait_timeout_while(unsaved, PATIENCE, |unsaved| unsaved.since.is_some()),
+            );
         }
         Ok(())
     }

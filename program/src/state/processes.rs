@@ -29,7 +29,11 @@ pub(crate) fn ended(
     if let Err(error) =
         state_file::replace(&path, format!("{own}\n{}", names.join("\n")).as_bytes())
     {
-        warn!(log, "after a crash and a change of its address, this proxy will have to be removed by hand"; "error" => %error);
+        warn!(
+            log,
+            "after a crash and a change of its address, this proxy will have to be removed by hand";
+            "error" => %error
+        );
     }
     names.retain(|name| !replaces && !name.starts_with(&model.token));
     names

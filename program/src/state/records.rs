@@ -25,7 +25,7 @@ struct Stored<U> {
     usage: U,
 }
 
-/// See the module.
+/// The file in which a proxy saves which keys its clients use together.
 pub(crate) struct RecordFile {
     path: PathBuf,
     shared: Arc<Shared>,
@@ -41,7 +41,8 @@ impl RecordFile {
         shared: &Arc<Shared>,
         log: &Logger,
     ) -> Result<Arc<Self>, StateError> {
-        let (path, mut usage) = (dir.join(FILE), KeyUsage::default());
+        let path = dir.join(FILE);
+        let mut usage = KeyUsage::default();
         if let Some(bytes) = state_file::read(&path)? {
             let Stored { format, .. } =
                 serde_json::from_slice::<Stored<serde::de::IgnoredAny>>(&bytes).unwrap_or_default();
@@ -51,7 +52,12 @@ impl RecordFile {
             match serde_json::from_slice::<Stored<KeyUsage>>(&bytes) {
                 Ok(stored) => usage = stored.usage,
                 Err(error) => {
-                    warn!(log, "the records for placement rules are damaged, and count as dropped"; "file" => %path.display(), "error" => %error);
+                    warn!(
+                        log,
+                        "the records for placement rules are damaged, and count as dropped";
+                        "file" => %path.display(),
+                        "error" => %error
+                    );
                     usage.dropped = 1;
                 }
             }

@@ -40,7 +40,8 @@ pub(super) async fn apply(args: &mut AdminArgs) -> Result<(Option<Config>, Login
     };
     let is_for_another =
         args.skips_proxy || (args.is_config_inherited && is_for_product && names_dashboard);
-    let claim = file.as_ref().filter(|_| !names_dashboard).and_then(|file| claim_of(file, args));
+    let claim =
+        if names_dashboard { None } else { file.as_ref().and_then(|file| claim_of(file, args)) };
     // `is_own`: the certificate of the file may be that of the process which gets the request.
     let (config, tls, is_own) = match file.clone() {
         Some(AnySettings::Served(served)) => {
@@ -85,7 +86,8 @@ pub(super) async fn apply(args: &mut AdminArgs) -> Result<(Option<Config>, Login
     if let Some((addr, name)) = claim {
         check_product(&addr, &name).await?;
     }
-    Ok((config.filter(|_| !args.skips_proxy), servers))
+    let config = if args.skips_proxy { None } else { config };
+    Ok((config, servers))
 }
 
 /// On a machine of `keyway setup`, nothing answers at the default addresses. Root can read the settings with the right ones.
@@ -119,7 +121,8 @@ fn claim_of(file: &AnySettings, args: &AdminArgs) -> Option<(String, String)> {
 async fn check_product(addr: &str, name: &str) -> anyhow::Result<()> {
     match product_at(addr).await.filter(|found| found != name) {
         Some(found) => anyhow::bail!(
-            "the settings file is for the product `{name}`, but {addr} manages `{found}`: add --dashboard"
+            "the settings file is for the product `{name}`, but {addr} manages `{found}`: add \
+             --dashboard"
         ),
         None => Ok(()),
     }

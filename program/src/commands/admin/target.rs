@@ -27,10 +27,12 @@ pub(super) async fn dashboard(args: &AdminArgs, config: Option<&Config>) -> Resu
             )
         });
     }
-    match config.filter(|_| named_dashboards(args, config).is_empty()) {
-        Some(config) => dashboard_of_file(args, config, &given).await,
-        None => Ok(given),
+    if let Some(config) = config
+        && named_dashboards(args, Some(config)).is_empty()
+    {
+        return dashboard_of_file(args, config, &given).await;
     }
+    Ok(given)
 }
 
 /// The dashboard for a file that names none. Its `admin_addr` is that of a proxy, or of the dashboard itself.
@@ -61,7 +63,8 @@ async fn dashboard_of_file(
     ensure!(
         [&report.product_name, &usual.product_name].contains(&name)
             && known.any(|other| may_be_same(addr, other)),
-        "the settings file names no dashboard, and that at {default} may manage another product: add --dashboard"
+        "the settings file names no dashboard, and that at {default} may manage another product: \
+         add --dashboard"
     );
     Ok(default.clone())
 }
@@ -76,10 +79,12 @@ fn may_be_same(listen: &str, other: &str) -> bool {
 
 /// The dashboards of the command line, or else those of the settings.
 fn named_dashboards(args: &AdminArgs, config: Option<&Config>) -> Vec<String> {
-    match config.filter(|_| args.dashboard.is_empty()) {
-        Some(config) => config::addr_items(&config.dashboards).map(str::to_owned).collect(),
-        None => args.dashboard.iter().map(ToString::to_string).collect(),
+    if args.dashboard.is_empty()
+        && let Some(config) = config
+    {
+        return config::addr_items(&config.dashboards).map(str::to_owned).collect();
     }
+    args.dashboard.iter().map(ToString::to_string).collect()
 }
 
 async fn dashboard_addr(args: &AdminArgs, config: Option<&Config>) -> Result<BackendAddr> {

@@ -41,7 +41,8 @@ struct File {
 
 /// The groups of a file, as the options limit them.
 async fn wanted(dashboard: &Client<'_>, args: &ApplyArgs) -> Result<Wanted> {
-    let (file, within) = (&args.file, args.within.clone());
+    let file = &args.file;
+    let within = args.within.clone();
     let mut groups = read(file).with_context(|| format!("`{}`", file.display()))?;
     ensure!(
         !groups.is_empty() || within.is_some(),
@@ -59,7 +60,8 @@ async fn wanted(dashboard: &Client<'_>, args: &ApplyArgs) -> Result<Wanted> {
 }
 
 pub(super) async fn run(dashboard: &Client<'_>, args: &ApplyArgs, is_json: bool) -> Result<String> {
-    let (wanted, is_confirmed) = (&wanted(dashboard, args).await?, args.yes);
+    let wanted = &wanted(dashboard, args).await?;
+    let is_confirmed = args.yes;
     let report = dashboard.next_product().await?;
     let first = Plan::of(&report, wanted)?;
     let lines = Vec::from_iter(first.changes.iter().map(|change| first.line(&report, change)));
@@ -71,7 +73,7 @@ pub(super) async fn run(dashboard: &Client<'_>, args: &ApplyArgs, is_json: bool)
         && let Some(change) = plan.changes.first()
     {
         ensure!(
-            done.iter().filter(|it| *it == change).count() < 3,
+            done.iter().filter(|earlier| *earlier == change).count() < 3,
             "something else changes the product, and undoes this step: {change}"
         );
         show(&format!("{}\n", plan.line(&report, change)));
@@ -85,7 +87,9 @@ pub(super) async fn run(dashboard: &Client<'_>, args: &ApplyArgs, is_json: bool)
         wait_for_servers(dashboard, |_, server| wanted.lists(&server.addr)).await?;
         let report = dashboard.next_product().await?;
         for primary in report.groups.iter().filter_map(|group| group.servers.first()) {
-            if let Some(error) = primary.error.as_ref().filter(|_| wanted.lists(&primary.addr)) {
+            if let Some(error) = &primary.error
+                && wanted.lists(&primary.addr)
+            {
                 bail!("the primary {} does not answer: {error}", primary.addr);
             }
         }
@@ -125,12 +129,15 @@ async fn check_servers(dashboard: &Client<'_>, plan: &Plan<'_>) -> Result<Vec<St
         .into_iter()
         .partition(|flaw| flaw.is_unusable || (flaw.is_loss && is_promoted(&flaw.addr)));
     others.iter().for_each(|flaw| warn(&flaw.text));
-    let way_on = |flaw: FlawReport| match flaw.is_loss {
-        true => format!(
-            "{}. To accept this, let it be a replica, run `keyway admin promote {} --force`, and then repeat `apply`",
+    let way_on = |flaw: FlawReport| {
+        if !flaw.is_loss {
+            return flaw.text;
+        }
+        format!(
+            "{}. To accept this, let it be a replica, run `keyway admin promote {} --force`, and \
+             then repeat `apply`",
             flaw.text, flaw.addr
-        ),
-        false => flaw.text,
+        )
     };
     ensure!(
         fatal.is_empty(),
@@ -192,10 +199,8 @@ async fn execute(
     plan: &Plan<'_>,
     change: &Change,
 ) -> Result<()> {
-    let (send, allow) = (
-        async |order| dashboard.migration_order(&order, false).await.map(drop),
-        Allowed::default(),
-    );
+    let send = async |order| dashboard.migration_order(&order, false).await.map(drop);
+    let allow = Allowed::default();
     match change.clone() {
         Change::KeepGroup(group) => send(Order::CancelDrain { group }).await,
         Change::AddGroup(_) | Change::AddReplica(..) => {
@@ -269,7 +274,9 @@ async fn wait_for_servers(
 ) -> Result<()> {
     let step = |report: &ProductReport| {
         for group in &report.groups {
-            for server in group.servers.iter().skip(1).filter(|it| is_awaited(group.id, it)) {
+            for server in
+                group.servers.iter().skip(1).filter(|replica| is_awaited(group.id, replica))
+            {
                 let event = match () {
                     () if server.is_in_maintenance => "has restarted after its maintenance",
                     () if !report.is_synchronized(server) => "has the keys of its primary",

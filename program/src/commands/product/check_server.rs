@@ -12,8 +12,9 @@ pub(super) fn role(
     run_id: Option<&str>,
 ) -> Result<&'static str> {
     ensure!(report.outdated_for.is_none(), "the dashboard has no contact with its coordinator");
-    let servers = report.groups.iter().flat_map(|group| group.servers.iter().enumerate());
-    let (place, server) = { servers }.find(|(_, it)| it.addr == addr).context("no group has it")?;
+    let mut servers = report.groups.iter().flat_map(|group| group.servers.iter().enumerate());
+    let (place, server) =
+        servers.find(|(_, server)| server.addr == addr).context("no group has it")?;
     if let Some(error) = &server.error {
         bail!("it does not answer the dashboard: {error}");
     }

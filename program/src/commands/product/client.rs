@@ -69,7 +69,8 @@ impl<'a> Client<'a> {
         admin_api::from_json(&body).with_context(|| format!("read the response of {}", self.addr))
     }
 
-    /// The same for a command that outlasts a change of the leader, during which dashboards refuse requests.
+    /// Like [`Self::product`], for a command that outlasts a change of the leader, during which
+    /// dashboards refuse requests.
     pub(super) async fn next_product(&self) -> Result<ProductReport> {
         let deadline = Instant::now() + ELECTION_TIME;
         loop {
@@ -77,7 +78,7 @@ impl<'a> Client<'a> {
                 Err(error)
                     if Instant::now() < deadline
                         && RequestError::refusal_of(&error)
-                            .is_some_and(|it| !it.contains(": 401,")) =>
+                            .is_some_and(|refusal| !refusal.contains(": 401,")) =>
                 {
                     sleep(ELECTION_TIME / 20).await;
                 }
@@ -94,7 +95,8 @@ impl<'a> Client<'a> {
         self.request(Method::POST, "/api/keyway/orders", query, body).await
     }
 
-    /// The same for an order that may have warnings, or start migrations. `is_confirmed`: also if clients use scripts.
+    /// Sends an order that may have warnings, or start migrations. With `is_confirmed`, it also
+    /// applies if clients use scripts.
     pub(super) async fn migration_order(
         &self,
         order: &Order,
@@ -158,7 +160,8 @@ impl<'a> Client<'a> {
         let mut result =
             self.request_at(self.addr, method.clone(), path, query, body.clone()).await;
         for addr in self.others.iter().filter(|addr| *addr != self.addr) {
-            if matches!(&result, Err(error) if matches!(error.downcast_ref(), Some(RequestError::Failed(_))))
+            if let Err(error) = &result
+                && matches!(error.downcast_ref(), Some(RequestError::Failed(_)))
             {
                 result = self.request_at(addr, method.clone(), path, query, body.clone()).await;
             }
@@ -182,12 +185,12 @@ impl<'a> Client<'a> {
             request = request.basic_auth(user, password);
         }
         let response = send(request, body, RESPONSE_TIMEOUT).await.map_err(Into::into);
-        let [is_unconfirmed, is_busy] =
-            ["Confirm", "Busy"].map(|mark| response.as_ref().is_ok_and(|it| has_mark(it, mark)));
-        let flag = self.confirmation.filter(|_| is_unconfirmed).map(|(flag, _)| flag);
-        let is_throttled = response
-            .as_ref()
-            .is_ok_and(|it| it.body.trim_ascii_end().ends_with(THROTTLED_TEXT.as_bytes()));
+        let [is_unconfirmed, is_busy] = ["Confirm", "Busy"]
+            .map(|mark| response.as_ref().is_ok_and(|response| has_mark(response, mark)));
+        let flag = if is_unconfirmed { self.confirmation.map(|(flag, _)| flag) } else { None };
+        let is_throttled = response.as_ref().is_ok_and(|response| {
+            response.body.trim_ascii_end().ends_with(THROTTLED_TEXT.as_bytes())
+        });
         let has_hash = self.login.is_some_and(|login| login.contains(config::HASH_PREFIX));
         let body = response.and_then(successful).map_err(|error| {
             let text = match (&error, flag) {
@@ -208,13 +211,13 @@ impl<'a> Client<'a> {
                 }
                 (_, None) => format!("{addr}: {error}"),
             };
-            match is_unconfirmed {
-                true => RequestError::Unconfirmed(text),
+            if is_unconfirmed {
+                RequestError::Unconfirmed(text)
+            } else if is_busy || text.ends_with(dashboard::product::LATER) {
                 // A dashboard of 0.3.0 sets no mark, and offline slots have none.
-                false if is_busy || text.ends_with(dashboard::product::LATER) => {
-                    RequestError::Busy(text)
-                }
-                false => RequestError::new(&error, text, is_change),
+                RequestError::Busy(text)
+            } else {
+                RequestError::new(&error, text, is_change)
             }
         })?;
         Ok(String::from_utf8_lossy(&body).into_owned())

@@ -27,7 +27,7 @@ pub(super) async fn run(
         let import = dashboard.product().await?.import;
         // Only such an import serves no reads after its copy.
         may_evict = import.as_ref().is_some_and(|import| !import.serves_reads);
-        import.iter().flat_map(|it| &it.warnings).for_each(|text| warn(text));
+        import.iter().flat_map(|import| &import.warnings).for_each(|text| warn(text));
     }
     let text = match command {
         ImportCommand::Start { sources, wait, duplicates, allow_eviction, .. } => {
@@ -152,7 +152,8 @@ async fn wait_for(dashboard: &Client<'_>, id: &str) -> Result<Option<ImportCheck
             Ok(Step::Running(progress(import)))
         }
         Some(_) => bail!(
-            "the command was interrupted, perhaps by a new leader: see `import status`, and repeat it"
+            "the command was interrupted, perhaps by a new leader: see `import status`, and \
+             repeat it"
         ),
     };
     follow(dashboard, step).await

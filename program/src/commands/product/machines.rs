@@ -51,7 +51,8 @@ pub(super) async fn maintain(dashboard: &Client<'_>, place: &Place) -> Result<St
         ));
     }
     // A machine that shuts down stops all servers, so one refusal must not keep the other primaries there.
-    let (mut lines, mut refusals) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut refusals = Vec::new();
     for addr in servers {
         match one(addr).await {
             Ok(line) => lines.push(line),

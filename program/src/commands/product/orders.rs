@@ -32,7 +32,8 @@ pub(super) async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> R
             Order::Rebalance { is_confirmed: false, by: Share::Slots, allow: Allowed::default() }
         }
         ProductCommand::Promote { server, .. } => {
-            let (group, addr) = (group_of(dashboard, server).await?, server.to_string());
+            let group = group_of(dashboard, server).await?;
+            let addr = server.to_string();
             Order::Promote { group, addr }
         }
         ProductCommand::Backups(command) => crate::commands::backups::order(command)?,
@@ -112,7 +113,8 @@ fn migrations_order(command: &MigrationsCommand) -> Order {
             Order::DeleteStrayKeys { slots: slots.iter().map(SlotId::number).collect() }
         }
         MigrationsCommand::Limit { keys_per_second, bytes_per_second } => {
-            let (keys_per_second, bytes_per_second) = (*keys_per_second, *bytes_per_second);
+            let keys_per_second = *keys_per_second;
+            let bytes_per_second = *bytes_per_second;
             Order::LimitMigrations { keys_per_second, bytes_per_second }
         }
     }
@@ -122,7 +124,9 @@ fn migrations_order(command: &MigrationsCommand) -> Order {
 async fn check_offline(dashboard: &Client<'_>, slots: &SlotSet) -> Result<()> {
     let report = dashboard.product().await?;
     let served = slots.iter().find(|slot| !report.offline.contains(*slot));
-    if let Some(slot) = served.filter(|_| report.failover.is_empty()) {
+    if report.failover.is_empty()
+        && let Some(slot) = served
+    {
         bail!("slot {slot} is not offline: `migrate` moves its keys, --force leaves them behind");
     }
     Ok(())

@@ -65,7 +65,9 @@ pub(super) async fn follow_patiently<T>(
     step: impl Fn(&ProductReport) -> Result<Step<T>>,
 ) -> Result<T> {
     let begun = Instant::now();
-    let (mut failed, mut last_line, mut last_problems) = (0, String::new(), Vec::new());
+    let mut failed = 0;
+    let mut last_line = String::new();
+    let mut last_problems = Vec::new();
     loop {
         match dashboard.product().await {
             // Without its coordinator, a dashboard shows an earlier state.

@@ -73,12 +73,13 @@ async fn start(
     let moving = report.moving_slots();
     let is_leaving = |slot| {
         moving.contains(slot)
-            && !report.migrations.iter().any(|it| it.target == group.id && it.slots.contains(slot))
+            && !report
+                .migrations
+                .iter()
+                .any(|migration| migration.target == group.id && migration.slots.contains(slot))
     };
-    let (id, new) = (
-        group.id,
-        args.slots.iter().filter(|slot| !group.slots.contains(*slot) || is_leaving(*slot)),
-    );
+    let id = group.id;
+    let new = args.slots.iter().filter(|slot| !group.slots.contains(*slot) || is_leaving(*slot));
     let slots: Vec<(u16, u16)> = new.map(|slot| (slot.number(), id)).collect();
     let mut state = if slots.is_empty() { "done" } else { "queued" };
     if !slots.is_empty() {
@@ -88,15 +89,15 @@ async fn start(
     if args.wait {
         state = wait(&dashboard, &args.slots, id, &report).await?;
     }
-    let (addr, slots) = (dashboard.addr, &args.slots);
-    print(&match is_json {
-        true => json!({"dashboard": addr.as_str(), "group": id, "slots": slots, "state": state})
-            .to_string(),
-        false => {
-            let hint = if state == "queued" { ", see `slots status`" } else { "" };
-            format!("{addr}: migrate slots {slots} to group {id}: {state}{hint}")
-        }
-    })?;
+    let addr = dashboard.addr;
+    let slots = &args.slots;
+    let line = if is_json {
+        json!({"dashboard": addr.as_str(), "group": id, "slots": slots, "state": state}).to_string()
+    } else {
+        let hint = if state == "queued" { ", see `slots status`" } else { "" };
+        format!("{addr}: migrate slots {slots} to group {id}: {state}{hint}")
+    };
+    print(&line)?;
     match state {
         "cancelled" => Err(Failure::Status(STATUS_CANCELLED)),
         "incomplete" => Err(Failure::Status(STATUS_INCOMPLETE)),
@@ -148,25 +149,25 @@ async fn wait(
         let errors = report
             .migrations
             .iter()
-            .filter(|it| it.target == id)
-            .filter_map(|it| it.error.as_ref());
-        if let Some(error) = errors.into_iter().find(|it| it.ends_with(LARGE_KEYS_ADVICE)) {
+            .filter(|migration| migration.target == id)
+            .filter_map(|migration| migration.error.as_ref());
+        if let Some(error) = errors.into_iter().find(|error| error.ends_with(LARGE_KEYS_ADVICE)) {
             warn(error);
             return Ok(progress::Step::Ended("incomplete"));
         }
         let moving = report.moving_slots();
-        Ok(match slots.iter().any(|slot| moving.contains(slot)) {
-            true => progress::Step::Running(format!("{arrived} of {} slots", slots.len())),
-            false if arrived < slots.len() => progress::Step::Ended("cancelled"),
-            false => {
-                let new = report.details.iter().filter(|problem| !before.details.contains(problem));
-                let left = new.filter(|problem| {
-                    problem.kind == ProblemKind::Leftovers || problem.kind == ProblemKind::KeptKeys
-                });
-                let count = left.inspect(|problem| warn(&problem.text)).count();
-                progress::Step::Ended(if count > 0 { "incomplete" } else { "done" })
-            }
-        })
+        if slots.iter().any(|slot| moving.contains(slot)) {
+            return Ok(progress::Step::Running(format!("{arrived} of {} slots", slots.len())));
+        }
+        if arrived < slots.len() {
+            return Ok(progress::Step::Ended("cancelled"));
+        }
+        let new = report.details.iter().filter(|problem| !before.details.contains(problem));
+        let left = new.filter(|problem| {
+            problem.kind == ProblemKind::Leftovers || problem.kind == ProblemKind::KeptKeys
+        });
+        let count = left.inspect(|problem| warn(&problem.text)).count();
+        Ok(progress::Step::Ended(if count > 0 { "incomplete" } else { "done" }))
     };
     progress::follow(dashboard, step).await
 }

@@ -85,7 +85,8 @@ impl OldServices {
                 (_, Err(_)) => bail!("the running proxy has sent no sockets"),
             }
         };
-        let (deadline, is_serving) = (Instant::now() + START_TIMEOUT, watch::Sender::new(false));
+        let deadline = Instant::now() + START_TIMEOUT;
+        let is_serving = watch::Sender::new(false);
         Ok(Some((Self { link, services, waiting, deadline, is_serving }, sockets)))
     }
 
@@ -130,7 +131,8 @@ impl OldServices {
         progress: Progress,
         log: Logger,
     ) -> anyhow::Result<()> {
-        let (mut continued, mut tasks) = (Vec::new(), Vec::new());
+        let mut continued = Vec::new();
+        let mut tasks = Vec::new();
         for OldService { offered, successor, mut link } in self.services {
             let Some(listener) = successor.as_deref().and_then(&listener_of) else { continue };
             continued.push(offered.state.name);

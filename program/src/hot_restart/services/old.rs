@@ -70,8 +70,14 @@ impl ProcessSockets {
         let Request::Begin(Begin { version, format_max, .. }) = first(&mut link).await? else {
             bail!("unexpected message");
         };
-        info!(log, "a new process prepares to replace this one"; "pid" => pid, "version" => version);
-        if let Err(reason) = check_process(progress).await {
+        info!(
+            log,
+            "a new process prepares to replace this one";
+            "pid" => pid,
+            "version" => version
+        );
+        if let Err(refusal) = check_process(progress).await {
+            let reason = refusal.to_string();
             link.send(&Answer::Refused(reason.clone()), b"", &[]).await?;
             bail!(reason);
         }

@@ -5,7 +5,7 @@
 use routing::{KeySpace, SlotAssignment, SlotTable};
 use serde::{Deserialize, Serialize};
 
-/// See the module.
+/// The slots of a service with a Redis Cluster, as ranges with their primaries.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SlotRanges(Vec<SlotRange>);
 
@@ -23,7 +23,8 @@ impl SlotRanges {
         let slots: Vec<_> = table.assignments().collect();
         let ranges = slots.chunk_by(|(_, one), (_, next)| one.primary == next.primary);
         let ranges = ranges.filter_map(|range| {
-            let ((first, assignment), (last, _)) = (range.first()?, range.last()?);
+            let (first, assignment) = range.first()?;
+            let (last, _) = range.last()?;
             Some(SlotRange {
                 first: first.number(),
                 last: last.number(),

@@ -19,7 +19,7 @@ pub(super) fn has_colors() -> bool {
     io::stderr().is_terminal() && !is_dumb && !is_set("NO_COLOR")
 }
 
-/// See the module.
+/// Collects the fields of a log record, and writes them as one line.
 pub(super) struct LineDecorator<W> {
     target: RefCell<W>,
     has_colors: bool,

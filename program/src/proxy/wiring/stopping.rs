@@ -67,8 +67,11 @@ impl Proxy {
             Ok(Passed::MustEnd) if self.workers.shared().in_sync.has_held_replies() => {}
             Ok(Passed::MustEnd) => return LAST_REQUESTS_TIMEOUT.min(deadline),
             Err(error) => {
-                warn!(self.log, "clients have to connect again: they cannot be handed over to the new \
-                    process"; "error" => format!("{error:#}"));
+                warn!(
+                    self.log,
+                    "clients have to connect again: they cannot be handed over to the new process";
+                    "error" => format!("{error:#}")
+                );
             }
         }
         deadline
@@ -103,14 +106,14 @@ impl Proxy {
             if self.workers.shared().in_sync.has_held_replies() {
                 slog::error!(
                     self.log,
-                    "replies to executed writes were discarded, because no replica has confirmed them: \
-                    shutdown_timeout must be longer than the failover_after of the dashboard"
+                    "replies to executed writes were discarded, because no replica has confirmed \
+                     them: shutdown_timeout must be longer than the failover_after of the dashboard"
                 );
             } else if self.workers.has_blocked_clients() {
                 slog::error!(
                     self.log,
-                    "a server has not answered blocking commands: elements that it takes for them later \
-                    are lost. A longer shutdown_timeout lets the proxy wait for it"
+                    "a server has not answered blocking commands: elements that it takes for them \
+                     later are lost. A longer shutdown_timeout lets the proxy wait for it"
                 );
             }
             // Before the proxy leaves the product, no more requests may reach a server.

@@ -24,7 +24,8 @@ pub(super) fn change(running: &Service, wanted: &Service, is_cluster: bool) -> C
     if running.config != wanted.config {
         return Change::Replace;
     }
-    let (old, new): (Vec<_>, Vec<_>) = (servers(running).collect(), servers(wanted).collect());
+    let old: Vec<_> = servers(running).collect();
+    let new: Vec<_> = servers(wanted).collect();
     if old == new {
         return Change::None;
     }

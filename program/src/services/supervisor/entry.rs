@@ -37,7 +37,7 @@ const PORT_DELAY: Duration = Duration::from_millis(500);
 /// How long a running proxy may take to report its slots.
 const SLOTS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// See the module.
+/// A service, with its running proxy and the one that is starting, or with its relay.
 pub(super) struct Entry {
     pub(super) wanted: Service,
     /// Whether it is a service of the file.
@@ -156,7 +156,8 @@ impl Entry {
         services: usize,
         workers: usize,
     ) -> anyhow::Result<()> {
-        let (mut service, thread) = (self.wanted.clone(), reporter.thread);
+        let mut service = self.wanted.clone();
+        let thread = reporter.thread;
         let is_serving = old.as_deref().map(OldServices::is_serving);
         let offered = old.and_then(|old| old.claim(&service, self.is_static));
         let before = match offered {
@@ -164,28 +165,30 @@ impl Entry {
             None if self.running.is_some() => Before::Other,
             None => Before::None,
         };
-        let same_cluster = offered.filter(|_| before == Before::SameNodes);
+        let same_cluster = if before == Before::SameNodes { offered } else { None };
         let log = process.log.new(o!("service" => service.name.clone()));
         let mut config = process.common.config_of(&service, services)?;
         let workers = workers + proxy::worker_count(&config);
         limits::fit_clients(&mut config, process.open_files, workers, &log);
-        let clients = offered.map_or(0, |it| it.state.clients);
+        let clients = offered.map_or(0, |offered| offered.state.clients);
         ensure!(
             clients <= config.proxy_max_clients,
-            "it has {clients} clients, but this process can only have {}: raise `connection_limit` and the \
-             limit of open files",
+            "it has {clients} clients, but this process can only have {}: raise \
+             `connection_limit` and the limit of open files",
             config.proxy_max_clients
         );
         let sockets = self.open_sockets(&config.admin_addr, offered).await?;
-        let next_client_id = self.running.as_ref().map(|it| it.proxy.shared.next_client_id());
-        let password = self.running.as_ref().and_then(|it| it.proxy.shared.users.freeze_password());
+        let next_client_id =
+            self.running.as_ref().map(|running| running.proxy.shared.next_client_id());
+        let password =
+            self.running.as_ref().and_then(|running| running.proxy.shared.users.freeze_password());
         let (successor, receiver) = oneshot::channel();
         let started = reporter.clone();
         let host = SharedHost {
             on_start: Box::new(move |proxy| started.send(Event::Started(proxy))),
             successor: receiver,
-            next_client_id: next_client_id.or(offered.map(|it| it.state.next_client_id)),
-            last_slots: same_cluster.and_then(|it| it.state.slots.table()),
+            next_client_id: next_client_id.or(offered.map(|offered| offered.state.next_client_id)),
+            last_slots: same_cluster.and_then(|offered| offered.state.slots.table()),
             is_serving,
             password: password.or_else(|| offered?.state.password.clone()),
         };
@@ -207,8 +210,11 @@ impl Entry {
     ) -> anyhow::Result<Sockets> {
         let address = self.wanted.config.listener.address;
         let running = self.running.as_ref();
-        let same = running.filter(|it| it.service.config.listener.address == address);
-        let clients = match same.map(|it| &it.sockets.clients).or(offered.map(|it| &it.socket)) {
+        let same = running.filter(|running| running.service.config.listener.address == address);
+        let clients = match same
+            .map(|running| &running.sockets.clients)
+            .or(offered.map(|offered| &offered.socket))
+        {
             Some(socket) => socket.try_clone()?,
             None => listen(address).await?,
         };
@@ -249,7 +255,7 @@ impl Entry {
             name: service.name.clone(),
             listen: (ip, port).into(),
             is_static: self.is_static,
-            single_server: settings::servers(service).next().filter(|_| is_single),
+            single_server: if is_single { settings::servers(service).next() } else { None },
             servers: settings::servers(service).collect(),
             slots: if is_single { SlotRanges::default() } else { SlotRanges::of(&table) },
             clients: proxy.shared.clients(),

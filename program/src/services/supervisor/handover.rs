@@ -57,7 +57,7 @@ impl Supervisor {
         };
         let log = self.process.log.clone();
         // ORDER: before the old process ends, which would remove the file.
-        self.pidfile = self.process.pidfile.as_deref().and_then(|it| replace_pidfile(it, &log));
+        self.pidfile = self.process.pidfile.as_deref().and_then(|path| replace_pidfile(path, &log));
         old.take_over(|name| self.entries.get(name)?.listener(), progress, log).await
     }
 
@@ -89,7 +89,11 @@ impl Supervisor {
         let mut successors = match offered {
             Ok(successors) => successors,
             Err(error) => {
-                warn!(log, "the proxy was not replaced and continues"; "error" => format!("{error:#}"));
+                warn!(
+                    log,
+                    "the proxy was not replaced and continues";
+                    "error" => format!("{error:#}")
+                );
                 return self.entries.values().for_each(Entry::thaw);
             }
         };

@@ -48,7 +48,8 @@ pub(super) fn matched(
             && let Some(id) = groups.first()
         {
             bail!(
-                "two groups of the file have servers of group {id}, and a new group needs an empty server"
+                "two groups of the file have servers of group {id}, and a new group needs an \
+                 empty server"
             );
         }
     }
@@ -70,7 +71,8 @@ pub(super) fn transfers<'r>(
         let mut present = list.len();
         let mut arriving = 0;
         for addr in list {
-            let Some(from) = report.group_of(addr.as_str()).filter(|it| Some(it.id) != *id) else {
+            let Some(from) = report.group_of(addr.as_str()).filter(|group| Some(group.id) != *id)
+            else {
                 continue;
             };
             present -= 1;
@@ -105,7 +107,8 @@ pub(super) fn transfers<'r>(
     }
     if let Some((_, Transfer { addr, from, .. })) = open.first() {
         bail!(
-            "moving {addr} would leave group {} without a replica: first apply a file that gives this group another one",
+            "moving {addr} would leave group {} without a replica: first apply a file that gives \
+             this group another one",
             from.id
         );
     }

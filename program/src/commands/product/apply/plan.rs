@@ -29,7 +29,9 @@ impl Wanted {
     }
 
     fn may_remove(&self, addr: &str) -> bool {
-        self.within.as_ref().is_none_or(|it| command::glob_matches(it.as_bytes(), addr.as_bytes()))
+        self.within
+            .as_ref()
+            .is_none_or(|pattern| command::glob_matches(pattern.as_bytes(), addr.as_bytes()))
     }
 
     pub(super) fn may_remove_group(&self, group: &GroupReport) -> bool {
@@ -90,7 +92,9 @@ impl<'w> Plan<'w> {
             report.offline
         );
         let ids = places::matched(report, &wanted.groups)?;
-        let (mut kept, mut settled, mut changes) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let mut kept = BTreeMap::new();
+        let mut settled = Vec::new();
+        let mut changes = Vec::new();
         for (id, servers) in ids.iter().zip(&wanted.groups) {
             let is_settled = |addr: &&BackendAddr| {
                 report.group_of(addr.as_str()).is_none_or(|group| Some(group.id) == *id)
@@ -124,9 +128,12 @@ impl<'w> Plan<'w> {
             list.splice(place..place, own.flat_map(|transfer| plan.changes_of(transfer)));
         }
         changes.extend(later);
-        for group in report.groups.iter().filter(|_| wanted.has_primaries) {
-            let promotion = plan.listed_primary(group).filter(|it| !changes.contains(it));
-            changes.extend(promotion);
+        if wanted.has_primaries {
+            for group in &report.groups {
+                let promotion =
+                    plan.listed_primary(group).filter(|promotion| !changes.contains(promotion));
+                changes.extend(promotion);
+            }
         }
         Ok(Self { changes, ..plan })
     }
@@ -205,7 +212,7 @@ impl<'w> Plan<'w> {
         let amount = |keys: Option<u64>| {
             keys.map_or_else(
                 || "an unknown number of keys".to_owned(),
-                |it| format!("about {it} keys"),
+                |count| format!("about {count} keys"),
             )
         };
         match change {
@@ -213,14 +220,15 @@ impl<'w> Plan<'w> {
                 let group = report.groups.iter().filter(|group| group.id == *id);
                 let servers = group.clone().flat_map(|group| &group.servers);
                 let addrs = Vec::from_iter(servers.map(|server| server.addr.as_str()));
-                let keys = amount(group.filter(|it| !it.slots.is_empty()).map(keys).sum());
+                let keys = amount(group.filter(|group| !group.slots.is_empty()).map(keys).sum());
                 format!("{change} {}, which have {keys} now", addrs.join(", "))
             }
             Change::Spread(count) => {
                 let total: usize = self.changed(report).map(|group| group.slots.len()).sum();
                 let leaving = |group: &GroupReport| {
                     let share = if self.kept.contains_key(&group.id) { total / count } else { 0 };
-                    let (all, rest) = (group.slots.len(), group.slots.len().saturating_sub(share));
+                    let all = group.slots.len();
+                    let rest = group.slots.len().saturating_sub(share);
                     if rest == 0 { Some(0) } else { Some(keys(group)? * rest as u64 / all as u64) }
                 };
                 format!("{change}, which moves {}", amount(self.changed(report).map(leaving).sum()))
@@ -237,11 +245,15 @@ impl<'w> Plan<'w> {
     /// The groups that are listed or have to go. The others keep their servers and their slots.
     fn changed<'r>(&self, report: &'r ProductReport) -> impl Iterator<Item = &'r GroupReport> {
         let groups = report.groups.iter();
-        groups.filter(|it| self.kept.contains_key(&it.id) || self.wanted.may_remove_group(it))
+        groups.filter(|group| {
+            self.kept.contains_key(&group.id) || self.wanted.may_remove_group(group)
+        })
     }
 
     pub(super) fn lists(&self, group: u16, addr: &str) -> bool {
-        self.kept.get(&group).is_some_and(|listed| listed.iter().any(|it| it.as_str() == addr))
+        self.kept
+            .get(&group)
+            .is_some_and(|listed| listed.iter().any(|server| server.as_str() == addr))
     }
 
     /// The commands that make a change with a confirmation.
@@ -262,7 +274,10 @@ impl<'w> Plan<'w> {
                 let command = |group: &GroupReport| {
                     let arriving = moves.iter().filter(|(_, target)| **target == group.id);
                     let slots = slot_set(&Vec::from_iter(arriving.map(|(slot, _)| *slot)));
-                    let primary = group.servers.first().filter(|_| !slots.is_empty())?;
+                    if slots.is_empty() {
+                        return None;
+                    }
+                    let primary = group.servers.first()?;
                     Some(format!("slots move --slots {slots} --to {} --yes", primary.addr))
                 };
                 return report.groups.iter().filter_map(command).collect();
@@ -273,12 +288,14 @@ impl<'w> Plan<'w> {
 
     /// The new groups of slots. One request fills and empties all groups, so no key moves twice.
     pub(super) fn moves(&self, report: &ProductReport) -> BTreeMap<u16, u16> {
-        let (mut groups, count) = (Vec::from_iter(self.changed(report)), self.kept.len());
+        let mut groups = Vec::from_iter(self.changed(report));
+        let count = self.kept.len();
         let total: usize = groups.iter().map(|group| group.slots.len()).sum();
         groups.sort_by_key(|group| {
             (!self.kept.contains_key(&group.id), std::cmp::Reverse(group.slots.len()))
         });
-        let (mut spare, mut receivers) = (Vec::new(), Vec::new());
+        let mut spare = Vec::new();
+        let mut receivers = Vec::new();
         for (place, group) in groups.into_iter().enumerate() {
             let share = if place < count { total.saturating_sub(place).div_ceil(count) } else { 0 };
             spare.extend(group.slots.iter().skip(share).map(routing::SlotId::number));
@@ -291,5 +308,5 @@ impl<'w> Plan<'w> {
 
 /// Whether a server has the `replica-priority` 0.
 fn declines(group: &GroupReport, addr: &BackendAddr) -> bool {
-    group.servers.iter().any(|it| it.addr == addr.as_str() && it.priority == Some(0))
+    group.servers.iter().any(|server| server.addr == addr.as_str() && server.priority == Some(0))
 }

@@ -43,7 +43,7 @@ pub(crate) fn load(
     loader.environment(settings::environment()?.into_iter().filter_map(for_dashboard));
     let config = loader.finish()?.config;
     let mut logins = crate::dashboard::logins(&config);
-    if let Some(password) = password.filter(|it| !it.is_empty()) {
+    if let Some(password) = password.filter(|password| !password.is_empty()) {
         logins.general.password = Secret::new(password);
     }
     Ok((logins, config.tls()))
@@ -68,8 +68,8 @@ fn of_proxy(proxy: Config) -> DashboardConfig {
 /// Fails if a primary refuses its login.
 pub(super) async fn context(layout: &KeyLayout, logins: &Logins) -> Result<TransferContext> {
     for group in &layout.groups {
-        let (addr, login): (BackendAddr, Credentials) =
-            (group.primary.parse()?, logins.of(&group.primary));
+        let addr: BackendAddr = group.primary.parse()?;
+        let login: Credentials = logins.of(&group.primary);
         let pinged = async {
             Connector::new(&addr)
                 .with_credentials(&login)
@@ -80,10 +80,12 @@ pub(super) async fn context(layout: &KeyLayout, logins: &Logins) -> Result<Trans
         };
         match within(LOGIN_TIMEOUT, pinged).await {
             Err(error) if error.is_password_refused() => bail!(
-                "{addr} {error}. This command logs in to the servers itself: give it the file of the dashboard with --config, or set KEYWAY_PRODUCT_AUTH"
+                "{addr} {error}. This command logs in to the servers itself: give it the file of \
+                 the dashboard with --config, or set KEYWAY_PRODUCT_AUTH"
             ),
             Err(error) => bail!(
-                "{addr}: {error}. This command must reach the servers itself. If they have TLS, give it the file of the dashboard with --config"
+                "{addr}: {error}. This command must reach the servers itself. If they have TLS, \
+                 give it the file of the dashboard with --config"
             ),
             Ok(_) => {}
         }

@@ -21,7 +21,7 @@ const ABANDONED_AFTER: Duration = Duration::from_hours(24);
 /// For how long the last backup before a loss of keys stays.
 pub(super) const LOSS_KEPT_MS: u64 = 7 * 24 * 3600 * 1000;
 
-/// See the module. A new one is removed again if it stays empty.
+/// The directory into which a backup is written. A new one is removed again if it stays empty.
 pub(super) struct BackupDirectory {
     pub(super) path: PathBuf,
     keep: Option<NonZeroUsize>,
@@ -33,21 +33,24 @@ impl BackupDirectory {
     pub(super) fn create(given: &Path, keep: Option<NonZeroUsize>) -> Result<Self> {
         ensure!(
             given.as_os_str() != "-" && !given.to_string_lossy().contains("://"),
-            "a backup is saved in a local directory, not in a URL or the standard output: copy it from there"
+            "a backup is saved in a local directory, not in a URL or the standard output: copy it \
+             from there"
         );
         let name = || {
             let digits = String::from_iter(
-                rfc3339(SystemTime::now()).chars().filter(|it| !"-:".contains(*it)),
+                rfc3339(SystemTime::now()).chars().filter(|character| !"-:".contains(*character)),
             );
             format!("{digits:.15}Z")
         };
         let path = keep.map_or_else(|| given.to_owned(), |_| given.join(name()));
-        let (is_new, context) = (!path.exists(), || format!("create `{}`", path.display()));
+        let is_new = !path.exists();
+        let context = || format!("create `{}`", path.display());
         DirBuilder::new().recursive(true).mode(0o700).create(&path).with_context(context)?;
         let mut entries = path.read_dir().with_context(context)?.flatten();
         ensure!(
             entries.all(|entry| entry.file_name() == "lost+found"),
-            "`{}` is not empty: choose another directory, or let `--keep N` create one for each backup",
+            "`{}` is not empty: choose another directory, or let `--keep N` create one for each \
+             backup",
             path.display()
         );
         Ok(Self { path, keep, is_new })
@@ -87,8 +90,9 @@ impl BackupDirectory {
         let incomplete = times_of(|manifest| manifest.best_effort.is_some());
         // A group only remembers its last loss.
         let all = complete.iter().map(|(_, manifest)| manifest).chain([new]);
-        let losses =
-            Vec::from_iter(all.flat_map(|it| &it.facts).flat_map(|facts| facts.loss_times.clone()));
+        let losses = Vec::from_iter(
+            all.flat_map(|backup| &backup.facts).flat_map(|facts| facts.loss_times.clone()),
+        );
         // A backup with gaps only replaces others of its kind. After a complete one, they only matter for a loss.
         let kept = if new.is_complete() {
             [
@@ -135,15 +139,16 @@ fn kept_times(older: &[u64], keep: NonZeroUsize, now_ms: u64, losses: &[u64]) ->
 fn is_abandoned(path: &Path) -> bool {
     let is_old = |path: &Path| {
         path.metadata()
-            .and_then(|it| it.modified())
-            .is_ok_and(|it| it.elapsed().is_ok_and(|it| it >= ABANDONED_AFTER))
+            .and_then(|metadata| metadata.modified())
+            .is_ok_and(|modified| modified.elapsed().is_ok_and(|age| age >= ABANDONED_AFTER))
     };
-    let is_partial =
-        |path: PathBuf| path.extension().is_some_and(|it| it == "partial") && is_old(&path);
+    let is_partial = |path: PathBuf| {
+        path.extension().is_some_and(|extension| extension == "partial") && is_old(&path)
+    };
     is_old(path)
         && path
             .read_dir()
-            .is_ok_and(|mut all| all.all(|entry| entry.is_ok_and(|it| is_partial(it.path()))))
+            .is_ok_and(|mut all| all.all(|entry| entry.is_ok_and(|entry| is_partial(entry.path()))))
 }
 
 impl Drop for BackupDirectory {

@@ -31,8 +31,10 @@ pub(super) async fn save(
     let shown = Progress::new("saved", size.keys);
     let progress = &|keys| shown.count(keys);
     match fork(reservation, layout, context).await? {
-        Ok((save, moment)) => save.write(directory, facts, async { Ok(moment) }, progress).await,
-        Err(reason) => {
+        Fork::Done(save, moment) => {
+            save.write(directory, facts, async { Ok(moment) }, progress).await
+        }
+        Fork::Impossible { reason } => {
             warn(&format!(
                 "the backup records changes, which a load has to repeat, because {reason}"
             ));
@@ -43,20 +45,27 @@ pub(super) async fn save(
     }
 }
 
-/// The inner error is the reason why the primaries do not fork at one moment.
+/// Whether all primaries have forked at one moment.
+enum Fork {
+    Done(KeySave, KeyMoment),
+    Impossible { reason: String },
+}
+
+/// Tries to let all primaries fork at one moment, during a hold of the dashboard.
 async fn fork(
     reservation: &Reservation<'_>,
     layout: &KeyLayout,
     context: &TransferContext,
-) -> Result<Result<(KeySave, KeyMoment), String>, TransferError> {
-    let (end, mut misses) = (Instant::now() + WAIT_MAX, 0);
+) -> Result<Fork, TransferError> {
+    let end = Instant::now() + WAIT_MAX;
+    let mut misses = 0;
     let mut waiting = Waiting::default();
     loop {
         let mut save = KeySave::connect(layout, context, SaveMethod::Forks).await?;
         let miss = match reservation.hold().await {
             Ok(KeyHold::Held(positions)) => {
                 match (save.fork(&positions).await, reservation.resume().await) {
-                    (Ok(()), Ok(moment)) => return Ok(Ok((save, moment))),
+                    (Ok(()), Ok(moment)) => return Ok(Fork::Done(save, moment)),
                     (Err(error @ TransferError::Unfit { .. }), _) => return Err(error),
                     (Err(error), _) => Some(error.to_string()),
                     (_, Err(error)) => Some(format!("{error:#}")),
@@ -66,17 +75,23 @@ async fn fork(
                 waiting.because(&reason);
                 None
             }
-            Ok(KeyHold::Later(reason) | KeyHold::Impossible(reason)) => return Ok(Err(reason)),
+            Ok(KeyHold::Later(reason) | KeyHold::Impossible(reason)) => {
+                return Ok(Fork::Impossible { reason });
+            }
             Ok(KeyHold::Refused(text)) => return Err(TransferError::Failed { text }),
             Err(error) if format!("{error:#}").contains("unknown variant") => {
-                return Ok(Err("the leading dashboard is older than 0.4.0".to_owned()));
+                let reason = "the leading dashboard is older than 0.4.0".to_owned();
+                return Ok(Fork::Impossible { reason });
             }
             Err(error) => Some(format!("{error:#}")),
         };
         drop(save);
         misses += u32::from(miss.is_some());
-        if let Some(reason) = miss.filter(|_| misses >= MISSES_MAX) {
-            return Ok(Err(format!("{misses} holds have failed ({reason})")));
+        if misses >= MISSES_MAX
+            && let Some(reason) = miss
+        {
+            let reason = format!("{misses} holds have failed ({reason})");
+            return Ok(Fork::Impossible { reason });
         }
         sleep(PAUSE).await;
     }

@@ -20,7 +20,8 @@ const EXTENSION_PERIOD: Duration = Duration::from_secs(1);
 /// Longer than the election of a leader.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// See the module.
+/// A reservation at the dashboard, which keeps slots and rules as they are while keys are saved or
+/// loaded.
 pub(super) struct Reservation<'a> {
     dashboard: &'a Client<'a>,
     id: String,
@@ -61,7 +62,7 @@ impl<'a> Reservation<'a> {
         }
     }
 
-    /// Keeps it while some work runs.
+    /// Extends the reservation periodically while `work` runs.
     pub(super) async fn keeping<T>(
         &self,
         layout: &KeyLayout,
@@ -80,7 +81,8 @@ impl<'a> Reservation<'a> {
         }
     }
 
-    /// `None`: they are unknown, as with a dashboard of 0.3.0.
+    /// What a backup records of the product. `None` if that is unknown, as with a dashboard of
+    /// 0.3.0.
     pub(super) async fn facts(&self) -> Option<KeyFacts> {
         facts_of(self.dashboard).await
     }
@@ -91,7 +93,7 @@ impl<'a> Reservation<'a> {
             .context("read the hold")
     }
 
-    /// Ends it.
+    /// Ends the hold, and returns its moment.
     pub(super) async fn resume(&self) -> Result<KeyMoment> {
         admin_api::from_json(
             &self.dashboard.order(&Order::ResumeKeys { id: self.id.clone() }).await?,
@@ -102,7 +104,7 @@ impl<'a> Reservation<'a> {
     /// Chooses the moment of a backup that records changes.
     pub(super) async fn mark(&self, layout: &KeyLayout) -> Result<KeyMoment, String> {
         let marked = async {
-            // A new leader does not know it.
+            // A new leader does not know the reservation.
             self.check(layout).await?;
             let moment = self.dashboard.order(&Order::MarkKeys { id: self.id.clone() }).await?;
             self.check(layout).await?;
@@ -117,7 +119,8 @@ impl<'a> Reservation<'a> {
         self.dashboard.order(&order).await.map(drop).context("close the product")
     }
 
-    /// Ends it without a result. If the dashboard does not answer, it soon ends by itself.
+    /// Ends the reservation without a result. If the dashboard does not answer, the reservation
+    /// soon ends by itself.
     pub(super) async fn abandon(&self) {
         let _ = self.release(None).await;
     }

@@ -21,18 +21,21 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
 /// Runs the command, and returns its output.
 pub(super) async fn run(dashboard: &Client<'_>, args: &UsageArgs, is_json: bool) -> Result<String> {
-    let report = match args.last {
-        true => read(dashboard, args)
+    let report = if args.last {
+        read(dashboard, args)
             .await?
-            .context("this leader has not measured the keys: run the command without --last")?,
-        false => measure(dashboard, args).await?,
+            .context("this leader has not measured the keys: run the command without --last")?
+    } else {
+        measure(dashboard, args).await?
     };
-    let text = match is_json {
-        true => serde_json::to_string(&report)? + "\n",
-        false => memory::tables(&report, args.group, output::has_colours()),
+    let text = if is_json {
+        serde_json::to_string(&report)? + "\n"
+    } else {
+        memory::tables(&report, args.group, output::has_colours())
     };
-    let mut groups = report.groups.iter().filter(|it| args.group.is_none_or(|id| id == it.id));
-    if let Some((id, error)) = groups.find_map(|it| Some((it.id, it.error.as_ref()?))) {
+    let mut groups =
+        report.groups.iter().filter(|group| args.group.is_none_or(|id| id == group.id));
+    if let Some((id, error)) = groups.find_map(|group| Some((group.id, group.error.as_ref()?))) {
         output::print(text.as_bytes())?;
         bail!("the result is incomplete, because group {id} could not be read: {error}");
     }
@@ -42,19 +45,21 @@ pub(super) async fn run(dashboard: &Client<'_>, args: &UsageArgs, is_json: bool)
 async fn measure(dashboard: &Client<'_>, args: &UsageArgs) -> Result<MemoryReport> {
     if let Some(id) = args.group {
         let groups = dashboard.product().await?.groups;
-        anyhow::ensure!(groups.iter().any(|it| it.id == id), "the product has no group {id}");
+        anyhow::ensure!(groups.iter().any(|group| group.id == id), "the product has no group {id}");
     }
     let mut signals = Signals::new()?;
     let started = dashboard
         .text_of(&Order::MeasureKeys { keys_per_second: Some(args.keys_per_second) })
         .await?;
-    let (begun, mut pause) = (Instant::now(), FIRST_PAUSE);
+    let begun = Instant::now();
+    let mut pause = FIRST_PAUSE;
     loop {
         tokio::select! {
             _ = signals.next() => drop(dashboard.order(&Order::StopMeasuring).await?),
             () = sleep(pause) => pause = PROGRESS_PERIOD.min(pause * 2),
         }
-        let report = read(dashboard, args).await?.filter(|it| it.started_ms.to_string() == started);
+        let report =
+            read(dashboard, args).await?.filter(|report| report.started_ms.to_string() == started);
         let report = report.context(
             "the measurement has ended, because the leader has changed or another one has begun: \
              repeat the command",
