@@ -59,9 +59,11 @@ pub(crate) enum RefusedStart {
     /// Both the slot file and the saved slots have changed.
     #[error(
         "the slot file has changed since the first start, but slots have also changed while the \
-         proxy was running\nto use the saved slots, start with them:\n  keyway proxy --fillslots \
-         \"{0}/slots.json\"\n\
-         to use the slot file, delete the saved slots:\n  rm \"{0}\"/*.json", dir.display()
+         proxy was running\n\
+         to use the saved slots, start with them:\n  \
+         keyway proxy --fillslots \"{0}/slots.json\"\n\
+         to use the slot file, delete the saved slots:\n  \
+         rm \"{0}\"/*.json", dir.display()
     )]
     ChangedFile {
         /// The directory with the saved slots.
@@ -70,10 +72,11 @@ pub(crate) enum RefusedStart {
     /// A dashboard may have migrated slots since the proxy of a directory has stopped.
     #[error(
         "the proxy of `{0}` has joined a dashboard, so its saved slots may be outdated and \
-         clients could miss keys\nstart without servers, and with the dashboard:\n  keyway proxy \
-         --dashboard {dashboard}\n\
-         to leave the dashboard permanently, and use the last slots that it has sent:\n  rm \
-         \"{0}/{JOINED_FILE}\"",
+         clients could miss keys\n\
+         start without servers, and with the dashboard:\n  \
+         keyway proxy --dashboard {dashboard}\n\
+         to leave the dashboard permanently, and use the last slots that it has sent:\n  \
+         rm \"{0}/{JOINED_FILE}\"",
         dir.display()
     )]
     Joined {

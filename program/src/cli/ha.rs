@@ -87,7 +87,10 @@ pub(crate) struct HaArgs {
 }
 
 /// A server may not answer for a moment, for example while it forks.
-fn after(text: &str) -> Result<Duration, String> {
-    let time = Some(values::seconds(text)?).filter(|time| time.as_secs() >= 2);
-    time.ok_or_else(|| "it must be at least 2s".to_owned())
+fn after(text: &str) -> Result<Duration, values::InvalidValue> {
+    let time = values::seconds(text)?;
+    if time.as_secs() < 2 {
+        return Err(values::InvalidValue::new("it must be at least 2s"));
+    }
+    Ok(time)
 }

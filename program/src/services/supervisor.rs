@@ -312,10 +312,9 @@ impl Supervisor {
         });
         // An attempt that fails during the shutdown is no failure of the shutdown.
         let was_attempt = self.attempts.remove(&thread);
-        if entry
-            .and_then(|entry| entry.starting.take_if(|starting| starting.thread == thread))
-            .is_some()
-        {
+        let starting =
+            entry.and_then(|entry| entry.starting.take_if(|starting| starting.thread == thread));
+        if starting.is_some() {
             self.not_started(
                 name,
                 ended.err().unwrap_or_else(|| anyhow::anyhow!("it was stopped")),

@@ -105,7 +105,7 @@ impl Values {
     }
 }
 
-/// As one word of a shell.
+/// Quotes `text` if necessary, so that a shell reads it as one word.
 pub(super) fn quoted(text: &str) -> String {
     let is_plain =
         |character: char| character.is_ascii_alphanumeric() || "/._-:".contains(character);
@@ -273,8 +273,9 @@ fn keyway_settings(site: &Site, host: &Host, values: &Values) -> String {
         settings.extend(["client_addr = \"", &balancer.bracketed(), ":6379\"\n"]);
     }
     if host.ip().is_none() {
-        settings += "proxy_addr = \"0.0.0.0:19000\"\nadmin_addr = \
-            \"0.0.0.0:11080\"\ndashboard_listen = \"0.0.0.0:18080\"\n";
+        settings += "proxy_addr = \"0.0.0.0:19000\"\n\
+                     admin_addr = \"0.0.0.0:11080\"\n\
+                     dashboard_listen = \"0.0.0.0:18080\"\n";
     }
     settings
 }

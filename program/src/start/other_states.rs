@@ -56,7 +56,8 @@ impl fmt::Display for OtherState {
             Some(own) => writeln!(
                 f,
                 "if this proxy replaces the stopped proxy of that directory, take over its \
-                 state:\n  mv \"{dir}\"/*.json \"{}\"",
+                 state:\n  \
+                 mv \"{dir}\"/*.json \"{}\"",
                 own.display()
             )?,
             None => writeln!(
@@ -67,9 +68,10 @@ impl fmt::Display for OtherState {
         }
         write!(
             f,
-            "to run both proxies, start with the same slots:\n  keyway proxy --fillslots \
-             \"{dir}/{SLOTS_FILE}\"\n\
-             if that directory is outdated, delete its slots:\n  rm \"{dir}\"/*.json\n\
+            "to run both proxies, start with the same slots:\n  \
+             keyway proxy --fillslots \"{dir}/{SLOTS_FILE}\"\n\
+             if that directory is outdated, delete its slots:\n  \
+             rm \"{dir}\"/*.json\n\
              to start without access to such keys, set KEYWAY_ALLOW_STRAY_KEYS=true"
         )
     }

@@ -211,10 +211,8 @@ impl Entry {
         let address = self.wanted.config.listener.address;
         let running = self.running.as_ref();
         let same = running.filter(|running| running.service.config.listener.address == address);
-        let clients = match same
-            .map(|running| &running.sockets.clients)
-            .or(offered.map(|offered| &offered.socket))
-        {
+        let own_socket = same.map(|running| &running.sockets.clients);
+        let clients = match own_socket.or(offered.map(|offered| &offered.socket)) {
             Some(socket) => socket.try_clone()?,
             None => listen(address).await?,
         };
