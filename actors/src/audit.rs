@@ -43,7 +43,7 @@ pub struct AuditEntry {
 }
 
 impl AuditEntry {
-    /// The same request with its result.
+    /// This entry with the result of its request: refused if there is an `error`, otherwise ok.
     #[must_use]
     pub fn ended(self, error: Option<String>) -> Self {
         Self { result: if error.is_some() { "refused" } else { "ok" }, error, ..self }
@@ -61,7 +61,7 @@ pub enum RefusalKind {
     Request,
 }
 
-/// See the module.
+/// The audit log: a file with one line for each audited request.
 #[derive(Debug)]
 pub struct AuditLog {
     file: Arc<AuditFile>,
@@ -73,7 +73,7 @@ pub struct AuditLog {
 struct AuditFile {
     path: PathBuf,
     lost: AtomicU64,
-    /// That of the last line.
+    /// The error of the last attempt to write a line.
     error: Mutex<Option<String>>,
 }
 
@@ -102,7 +102,8 @@ impl AuditLog {
             error: Mutex::default(),
         });
         file.open()?;
-        let ((queue, lines), own) = (sync_channel::<Vec<u8>>(QUEUED_MAX), Arc::clone(&file));
+        let (queue, lines) = sync_channel::<Vec<u8>>(QUEUED_MAX);
+        let own = Arc::clone(&file);
         std::thread::Builder::new()
             .name("audit".to_owned())
             .spawn(move || lines.iter().for_each(|line| own.append(&line)))?;
@@ -111,10 +112,13 @@ impl AuditLog {
 
     /// Writes a line before it returns. With a `kind`, it may be omitted.
     pub fn write(&self, entry: &AuditEntry, kind: Option<RefusalKind>) {
-        self.line(entry, kind).inspect(|line| self.file.append(line));
+        if let Some(line) = self.line(entry, kind) {
+            self.file.append(&line);
+        }
     }
 
-    /// The same without waiting.
+    /// Like [`Self::write`], but does not wait. A line that does not fit into the queue is counted
+    /// as lost.
     pub(crate) fn queue(&self, entry: &AuditEntry, kind: Option<RefusalKind>) {
         if self.line(entry, kind).is_some_and(|line| self.queue.try_send(line).is_err()) {
             self.file.lost.fetch_add(1, Ordering::Relaxed);

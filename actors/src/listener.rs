@@ -76,7 +76,7 @@ impl From<TcpListener> for ClientSocket {
 /// The further sockets for clients.
 #[derive(Debug, Default)]
 pub struct OtherSockets {
-    /// That of `tls_listen`, unless it is the only port.
+    /// The socket of `tls_listen`, unless it is the only port.
     pub tls: Option<TcpListener>,
     /// That of `unix_socket`.
     pub unix: Option<UnixListener>,
@@ -87,7 +87,7 @@ pub struct OtherSockets {
 #[rtype(result = "()")]
 pub struct StopListening;
 
-/// See the module.
+/// The actor that accepts the connections of clients.
 pub struct ListenerActor {
     admission: Rc<Admission>,
     /// `None` after the actor has started.
@@ -150,7 +150,8 @@ impl Actor for ListenerActor {
             None => {}
             Some(ClientSocket::Listening(listener)) => self.accept(listener, port, ctx),
             Some(ClientSocket::Paused(listener, mut is_serving)) => {
-                let resumed = async move { is_serving.wait_for(|it| *it).await.is_ok() };
+                let resumed =
+                    async move { is_serving.wait_for(|is_serving| *is_serving).await.is_ok() };
                 ctx.spawn(resumed.into_actor(self).map(move |is_resumed, actor, ctx| {
                     if is_resumed {
                         actor.accept(listener, port, ctx);
@@ -268,11 +269,12 @@ impl Handler<HandedClient> for ListenerActor {
 
     fn handle(&mut self, client: HandedClient, _ctx: &mut Self::Context) {
         let HandedClient { socket, state, unread, subscriber } = client;
-        let (peer, id) = (state.peer, state.id);
+        let peer = state.peer;
+        let id = state.id;
         // The options of the socket were set by the other process, such as that it does not block.
         let io = TcpStream::from(socket);
-        let (local, handed) =
-            (io.local_addr().ok(), Box::new(Arrival { state, unread, subscriber }));
+        let local = io.local_addr().ok();
+        let handed = Box::new(Arrival { state, unread, subscriber });
         let client = Admitted { io: io.into(), peer, local, user: None };
         self.admission.start_session(client, id, Some(handed));
     }

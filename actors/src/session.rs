@@ -144,7 +144,7 @@ struct Input {
     backlog: backlog::Backlog,
 }
 
-/// See the module.
+/// The actor of one client connection.
 pub struct SessionActor {
     worker: Rc<Worker>,
     links: Rc<Links>,
@@ -269,7 +269,9 @@ impl Actor for SessionActor {
 
     #[expect(clippy::disallowed_methods, reason = "BOUND: one per session")]
     fn stopped(&mut self, _ctx: &mut Self::Context) {
-        let (worker, record, reason) = (&self.worker, &self.client.record, self.close_reason);
+        let worker = &self.worker;
+        let record = &self.client.record;
+        let reason = self.close_reason;
         record.report_memory(0, worker);
         if reason == CloseReason::Suspended {
             return;

@@ -22,7 +22,7 @@ use crate::users::accounts::Accounts;
 use crate::users::created_users::CreatedUsers;
 use acl_log::AclLog;
 
-/// See the module.
+/// What all workers share about the users of clients.
 #[derive(Debug)]
 pub struct ClientUsers {
     /// `session_auth`.

@@ -36,7 +36,9 @@ struct Running {
 
 impl Running {
     fn end(&mut self, reply: &[u8]) {
-        self.entry.take().into_iter().for_each(|entry| end(&self.log, entry, reply));
+        if let Some(entry) = self.entry.take() {
+            end(&self.log, entry, reply);
+        }
     }
 }
 

@@ -23,7 +23,7 @@ const VALID_MS: u64 = 3000;
 /// The rules of a user on each server that has answered.
 pub(crate) type RulesByServer = Vec<(BackendAddr, Vec<Vec<u8>>)>;
 
-/// See the module.
+/// The permissions of a login: from the ACL file, or as the servers have reported them.
 pub(crate) enum Grants {
     File(Arc<AclUser>),
     Servers(ServerGrants),

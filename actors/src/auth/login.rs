@@ -101,7 +101,8 @@ impl Login {
 
     /// Whether `acl_file` still allows the subscriptions of the client.
     pub(super) fn has_its_topics(&self) -> bool {
-        let (grants, topics) = (self.grants(), self.topics.borrow().upgrade());
+        let grants = self.grants();
+        let topics = self.topics.borrow().upgrade();
         let (Some(Grants::File(user)), Some(topics)) = (grants.as_deref(), topics) else {
             return true;
         };

@@ -33,7 +33,7 @@ const USER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A client is disconnected if its login cannot be checked for this time.
 pub(super) const UNCHECKED_MAX: Duration = Duration::from_secs(30);
 
-/// See the module.
+/// The logins of ACL users on one worker.
 pub(crate) struct Logins {
     worker: Rc<Worker>,
     servers: Servers,
@@ -46,7 +46,8 @@ pub(crate) struct Logins {
 
 /// Whether clients may log in as this user of the servers. The users of Keyway itself are excluded.
 pub(crate) fn is_server_user(settings: &Settings, user: &str) -> bool {
-    let (config, own) = (&settings.config, &settings.session_credentials);
+    let config = &settings.config;
+    let own = &settings.session_credentials;
     // In the second case, every client may do everything anyway.
     (config.session_acl_users
         || (config.operator_commands
@@ -94,8 +95,8 @@ impl Logins {
     }
 
     async fn answers(&self, user: &str) -> Answers {
-        let (asked, servers) =
-            (Moment::now(&self.worker), self.worker.servers.with_slots.borrow().len());
+        let asked = Moment::now(&self.worker);
+        let servers = self.worker.servers.with_slots.borrow().len();
         let mut users = self.rules_of(user).await;
         let rules: RulesByServer = users
             .iter_mut()
@@ -112,7 +113,8 @@ impl Logins {
             .filter(is_same)
             .unwrap_or_else(|| Rc::new(Grants::Servers(ServerGrants::new(rules, &self.worker))));
         if let Grants::Servers(grants) = &*grants {
-            grants.asked.set(Some(asked).filter(|_| users.len() == servers));
+            let have_all_answered = users.len() == servers;
+            grants.asked.set(have_all_answered.then_some(asked));
         }
         all.retain(|_, grants| grants.strong_count() > 0);
         all.insert(user.into(), Rc::downgrade(&grants));
@@ -123,10 +125,12 @@ impl Logins {
     async fn rules_of(&self, user: &str) -> Vec<(BackendAddr, UserRules)> {
         let mut request = Vec::new();
         resp::encode::request(&mut request, &[b"ACL", b"GETUSER", user.as_bytes()]);
-        let (request, mut running) = (Bytes::from(request), JoinSet::new());
+        let request = Bytes::from(request);
+        let mut running = JoinSet::new();
         let addrs = self.worker.servers.with_slots.borrow().clone();
         for (index, addr) in addrs.into_iter().enumerate() {
-            let (servers, request) = (self.servers.clone(), request.clone());
+            let servers = self.servers.clone();
+            let request = request.clone();
             running.spawn_local(async move {
                 let reply = timeout(USER_TIMEOUT, servers.ask(&addr, &request)).await.ok()?;
                 Some((index, (addr, UserRules::parse(&reply)?)))
@@ -190,8 +194,10 @@ impl Logins {
         for kind in TOPIC_KINDS {
             let topics = login.topics.borrow().upgrade().map(|all| all.borrow().of_kind(kind));
             let Some(topics) = topics.filter(|topics| !topics.is_empty()) else { continue };
-            let server = login.server.borrow().clone().filter(|_| is_answering);
-            let Some(server) = server else { return LoginStatus::Unknown };
+            if !is_answering {
+                return LoginStatus::Unknown;
+            }
+            let Some(server) = login.server.borrow().clone() else { return LoginStatus::Unknown };
             let names = topics.iter().map(|topic| &topic.name[..]);
             let request = login.dry_run(std::iter::once(kind.subscribe().as_bytes()).chain(names));
             let reply = timeout(USER_TIMEOUT, self.servers.ask(&server, &request)).await;

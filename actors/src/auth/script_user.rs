@@ -67,7 +67,8 @@ impl ScriptUser {
             &user.rules
         };
         let own_rules = own_rules(conn).await?;
-        let (server, created) = (conn.server().clone(), &shared.users.created);
+        let server = conn.server().clone();
+        let created = &shared.users.created;
         let purpose = Purpose {
             server,
             user: self.name.clone(),

@@ -42,8 +42,9 @@ pub async fn run(shared: Arc<Shared>, topology: Addr<TopologyActor>, log: Logger
     if !has_users && !settings.config.operator_commands {
         return;
     }
-    let (mut searched, mut refusing, mut since) =
-        (BTreeSet::new(), BTreeSet::new(), Instant::now());
+    let mut searched = BTreeSet::new();
+    let mut refusing = BTreeSet::new();
+    let mut since = Instant::now();
     loop {
         sleep(PERIOD).await;
         // A server that refuses the deletion would collect a user after each pause.
@@ -65,7 +66,8 @@ pub async fn run(shared: Arc<Shared>, topology: Addr<TopologyActor>, log: Logger
             if matches!(&error, ClientError::Refused { reply, .. } if reply.starts_with("NOPERM"))
                 && refusing.insert(server.clone())
             {
-                warn!(log, "cannot delete the users of scripts: product_user needs +acl|deluser +acl|users +client|list";
+                warn!(log, "cannot delete the users of scripts: product_user needs \
+                    +acl|deluser +acl|users +client|list";
                     "backend" => %server, "error" => %error);
             }
         }

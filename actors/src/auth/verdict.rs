@@ -125,7 +125,8 @@ impl Denial {
 impl DryRun {
     pub(crate) fn new(worker: &Worker, login: &Login, args: &Args<'_>, database: u16) -> Self {
         let commands = &worker.commands;
-        let (command, keys) = (commands.plan(args).command, commands.request_keys(args));
+        let command = commands.plan(args).command;
+        let keys = commands.request_keys(args);
         let mut servers = Vec::new();
         for key in &keys {
             let owner = worker.servers.slot_owners.of(worker.current_slot_of(database, key));
@@ -156,9 +157,10 @@ impl DryRun {
 
     /// Succeeds only if all responsible servers allow the request.
     pub(crate) async fn ask(mut self, servers: &Servers, login: &Login) -> Result<(), Denial> {
-        let replies = match self.servers.is_empty() {
-            true => Vec::from_iter(ask_any(servers, login, &self.request).await),
-            false => servers.ask_all(&self.servers, &self.request).await,
+        let replies = if self.servers.is_empty() {
+            Vec::from_iter(ask_any(servers, login, &self.request).await)
+        } else {
+            servers.ask_all(&self.servers, &self.request).await
         };
         if replies.is_empty() {
             return Err(Denial::unlogged(text::ACL_UNCHECKED));
@@ -191,7 +193,8 @@ impl DryRun {
 async fn ask_any(servers: &Servers, login: &Login, request: &Bytes) -> Option<Bytes> {
     let mut running = JoinSet::new();
     let ask = |addr: BackendAddr| {
-        let (servers, request) = (servers.clone(), request.clone());
+        let servers = servers.clone();
+        let request = request.clone();
         async move { servers.ask(&addr, &request).await }
     };
     let decides = |reply: &Bytes| {

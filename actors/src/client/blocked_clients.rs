@@ -38,7 +38,7 @@ struct Entry {
 
 type Entries = BTreeMap<u64, Entry>;
 
-/// See the module.
+/// The clients of all workers whose blocking commands are running.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BlockedClients(Arc<Mutex<Entries>>);
 

@@ -24,7 +24,7 @@ pub struct ClientReceiver {
     pub accepts_subscribers: bool,
 }
 
-/// See the module.
+/// A client that one process hands over to another, with its socket and its state.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct HandedClient {

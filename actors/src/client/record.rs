@@ -53,7 +53,8 @@ pub(crate) struct ClientFilter {
     pub(crate) user: Option<String>,
     /// Whether it is a subscriber, a normal client, or of a type that the proxy does not have.
     pub(crate) client_type: Option<ClientType>,
-    /// It has connected at this time or before, in milliseconds of the worker's clock.
+    /// Selects clients that connected at this time or before, in milliseconds of the worker's
+    /// clock.
     pub(crate) connected_until_ms: Option<i64>,
     /// Excludes this client.
     pub(crate) spared_id: Option<u64>,
@@ -223,7 +224,8 @@ impl ClientRecord {
         if let Some(command) = command {
             self.last_command.set(Some(command.id()));
         }
-        let may_write = |it: &Command| !it.is_readonly() && it.effect() == Effect::Write;
+        let may_write =
+            |command: &Command| !command.is_readonly() && command.effect() == Effect::Write;
         if self.unconfirmed_since.get().is_none() && command.is_none_or(may_write) {
             self.unconfirmed_since.set(Some(losses.mark()));
         }
@@ -242,7 +244,8 @@ impl ClientRecord {
 
     /// An entry of the audit log for a request of this client.
     pub(crate) fn audited(&self, action: &str) -> AuditEntry {
-        let (user, from) = (self.user.borrow().to_string(), self.peer.to_string());
+        let user = self.user.borrow().to_string();
+        let from = self.peer.to_string();
         AuditEntry { user, from, action: action.to_owned(), ..AuditEntry::default() }
     }
 
@@ -252,10 +255,12 @@ impl ClientRecord {
     }
 
     fn client_type(&self) -> ClientType {
-        match self.topics.get().is_any() {
-            true => ClientType::Subscriber,
-            false if self.is_replica.get() => ClientType::Server,
-            false => ClientType::Normal,
+        if self.topics.get().is_any() {
+            ClientType::Subscriber
+        } else if self.is_replica.get() {
+            ClientType::Server
+        } else {
+            ClientType::Normal
         }
     }
 

@@ -13,11 +13,11 @@ struct Replica {
     ip: IpAddr,
     /// The port on which it accepts clients; 0 if it has not sent it.
     port: u16,
-    /// It has received the snapshot.
+    /// Whether the replica has received the snapshot.
     is_online: bool,
 }
 
-/// See the module.
+/// The replicas that read the replication stream through this proxy.
 #[derive(Debug, Default)]
 pub(crate) struct Replicas(Mutex<Vec<Replica>>);
 

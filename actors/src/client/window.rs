@@ -84,7 +84,8 @@ pub struct WindowLimits {
 /// shared.
 const HELD_BYTES_MAX: usize = 4 * 1024;
 
-/// See the module.
+/// The requests of a session that still need a reply. Their replies leave it in the order of the
+/// requests.
 #[derive(Debug)]
 pub(crate) struct ReplyWindow {
     limits: WindowLimits,
@@ -394,14 +395,15 @@ impl ReplyWindow {
         out: &mut OutBuffer,
     ) {
         let is_head = ticket.number() == self.head;
-        let (len, stamps) = (range.len(), self.stamps);
+        let len = range.len();
+        let stamps = self.stamps;
         let Some(entry) = self.entry(ticket) else {
             return;
         };
         match &mut entry.state {
             EntryState::Waiting | EntryState::Leaving if is_head => {
                 let reply = data.get(range.clone()).unwrap_or_default();
-                let error = ErrorCode::of(reply).filter(|_| piece == Piece::Whole);
+                let error = if piece == Piece::Whole { ErrorCode::of(reply) } else { None };
                 if !entry.is_muted {
                     out.push_range(data, range);
                 }

@@ -11,7 +11,7 @@
 use std::cell::RefCell;
 use std::task::{Context, Waker};
 
-/// See the module.
+/// A queue of messages between two actors on the same thread.
 #[derive(Debug)]
 pub(crate) struct LocalQueue<M> {
     messages: RefCell<Vec<M>>,

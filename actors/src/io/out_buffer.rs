@@ -191,7 +191,8 @@ impl OutBuffer {
         (written, Poll::Ready(Ok(())))
     }
 
-    /// The same as [`Self::poll_flush`]. Cheaper in the usual case: only small pieces, and a socket with room.
+    /// Like [`Self::poll_flush`], but cheaper in the usual case: only small pieces, and a socket
+    /// with room.
     #[inline(always)]
     pub(crate) fn poll_send(
         &mut self,

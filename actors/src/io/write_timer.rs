@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 /// The longest delay. It covers a server that has to wait for a processor.
 const DELAY_MAX: Duration = Duration::from_millis(4);
 
-/// See the module.
+/// The timer that the sessions of a worker share to delay their writes.
 #[derive(Debug, Default)]
 pub(crate) struct WriteTimer(Rc<RefCell<Delays>>);
 

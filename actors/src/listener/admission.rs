@@ -65,7 +65,7 @@ pub(super) struct Admitted {
     pub(super) user: Option<String>,
 }
 
-/// See the module.
+/// Admits or refuses new connections, and chooses the worker of each admitted client.
 pub(super) struct Admission {
     pub(super) shared: Arc<Shared>,
     /// The supervisors of the workers, in the order of their counters.
@@ -167,7 +167,7 @@ impl Admission {
             match self.refusal(peer) {
                 Some(text) => io.write_all(&encoded(text)).await?,
                 None => {
-                    let user = name.filter(|_| config.tls_auth_clients_user);
+                    let user = if config.tls_auth_clients_user { name } else { None };
                     let io = socket::hand_over(io)?;
                     self.start_session(Admitted { io, peer, local, user }, id, None);
                 }
@@ -194,8 +194,8 @@ impl Admission {
     fn note_failure(&self, peer: SocketAddr, error: &io::Error) {
         self.shared.handshakes_failed.fetch_add(1, Ordering::Relaxed);
         if let Some(omitted) = self.failures.borrow_mut().admit(FAILURES_LOGGED_PER_SECOND) {
-            info!(self.log, "client refused: its handshake has failed"; "peer" => %peer, "error" => %error,
-                "omitted_before" => omitted);
+            info!(self.log, "client refused: its handshake has failed";
+                "peer" => %peer, "error" => %error, "omitted_before" => omitted);
         }
         if let Some(audit) = &self.shared.settings.audit {
             let entry = AuditEntry {
@@ -267,12 +267,13 @@ impl Admission {
         // A worker receives the messages of a Redis Cluster from one node, which must stay the same.
         let subscriber = handed.as_ref().and_then(|handed| handed.subscriber.as_ref());
         let index = subscriber
-            .filter(|it| it.subscriptions.source.is_some())
-            .and_then(|it| it.subscriptions.worker.checked_rem(self.workers.len()))
+            .filter(|subscriber| subscriber.subscriptions.source.is_some())
+            .and_then(|subscriber| subscriber.subscriptions.worker.checked_rem(self.workers.len()))
             .unwrap_or_else(|| least_loaded(&loads.collect::<SmallVec<[_; 16]>>()));
         let counters = self.shared.counters.get(index).map(Arc::clone);
         if let (Some(worker), Some(counters)) = (self.workers.get(index), counters) {
-            let (slot, local) = (ClientSlot::take(counters), local.unwrap_or(self.shared.listen));
+            let slot = ClientSlot::take(counters);
+            let local = local.unwrap_or(self.shared.listen);
             worker.do_send(NewClient { io, peer, local, id, slot, user, handed });
         }
     }

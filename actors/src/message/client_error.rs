@@ -260,10 +260,12 @@ impl RequestFailure {
                  servers: see `keyway admin placement suggest`"
             }
             Self::KeysMigrate => {
-                "TRYAGAIN Keys in request don't hash to the same slot, and some of their slots migrate"
+                "TRYAGAIN Keys in request don't hash to the same slot, and some of their slots \
+                 migrate"
             }
             Self::RulesChange => {
-                "TRYAGAIN placement rules for the key are being changed, the request was not executed"
+                "TRYAGAIN placement rules for the key are being changed, the request was not \
+                 executed"
             }
             Self::TooManyKeys => {
                 "TRYAGAIN slots of the request migrate, and it has too many keys for that"
@@ -322,7 +324,8 @@ pub enum CloseReason {
     OutputLimit,
     /// All clients together exceeded `proxy_max_offheap_size`.
     BufferLimit,
-    /// It has waited for a slow server, and a new client needs its place: see `supervisor/places.rs`.
+    /// The client has waited for a slow server, and a new client needs its place: see
+    /// `supervisor/places.rs`.
     Displaced,
     /// The client sent an HTTP request, or another foreign protocol.
     Http,
@@ -425,7 +428,8 @@ pub(crate) mod text {
     pub(crate) const NOT_ONLINE: &str = "ERR router is not online";
     pub(crate) const LOADING_NOT_ONLINE: &str = "LOADING router is not online";
     pub(crate) const MAX_CLIENTS: &str = "ERR max number of clients reached";
-    pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot: see `keyway admin placement suggest`";
+    pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot: \
+        see `keyway admin placement suggest`";
     pub(crate) const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
     pub(crate) const ACL_UNCHECKED: &str = "ERR the servers could not check the user with ACL \
          GETUSER and ACL DRYRUN, the request was not executed";

@@ -51,7 +51,7 @@ impl ConnMode {
         3 * mode_index + class_index
     }
 
-    /// The same mode without tracking.
+    /// This mode without tracking.
     pub(crate) fn untracked(self) -> Self {
         Self { tracking: None, is_marked: false, ..self }
     }

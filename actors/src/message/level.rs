@@ -9,7 +9,7 @@ use std::task::{Poll, Waker};
 
 use smallvec::SmallVec;
 
-/// See the module.
+/// A value that only rises. Tasks can wait for it to rise.
 #[derive(Debug, Default)]
 pub(crate) struct Level<T>(Mutex<State<T>>);
 

@@ -254,7 +254,9 @@ impl ReplyTo {
         match &*self.0 {
             Port::Mailbox(recipient) => recipient.connected(),
             Port::Queue(queue) => !queue.is_closed(),
-            Port::Shared(readers) => readers.all.iter().any(|it| it.reply_to.is_connected()),
+            Port::Shared(readers) => {
+                readers.all.iter().any(|reader| reader.reply_to.is_connected())
+            }
         }
     }
 
@@ -311,7 +313,9 @@ impl ReplyReceiver {
 
     /// The client has closed its connection, or its sending side. `read_ms`: when its last bytes were read.
     pub(crate) fn note_left(&self, read_ms: u64, now_ms: u64) {
-        if let Some(queue) = self.queue().filter(|_| now_ms >= read_ms + GIVE_UP_MS_MIN) {
+        if let Some(queue) = self.queue()
+            && now_ms >= read_ms + GIVE_UP_MS_MIN
+        {
             // Only the first sight of the end tells its time.
             let _ = queue.left_ms.compare_exchange(0, now_ms, Ordering::Relaxed, Ordering::Relaxed);
         }

@@ -44,7 +44,7 @@ pub(crate) enum Before {
     Caching,
     /// SCRIPT LOAD, if necessary: the requests have waited, and the session may have expected another server.
     Scripts,
-    /// The same, and ASKING
+    /// SCRIPT LOAD as for [`Self::Scripts`], and ASKING.
     Asking,
 }
 

@@ -10,7 +10,7 @@ use actix::prelude::*;
 use super::SessionActor;
 use crate::message::reply::{Reply, ReplyTo};
 
-/// See the module.
+/// The address at which the supervisor reaches a session.
 #[derive(Clone)]
 pub(crate) struct SessionAddr {
     mailbox: Addr<SessionActor>,

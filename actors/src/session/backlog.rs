@@ -25,7 +25,7 @@ const CHUNK_BYTES: usize = 64 * 1024;
 /// The most reads before the other clients of the worker continue.
 const READS_PER_TURN: usize = 8;
 
-/// See the module.
+/// The input that is kept for a client that writes a whole pipeline before it reads a reply.
 #[derive(Default)]
 pub(super) struct Backlog(Option<Box<KeptInput>>);
 
@@ -83,7 +83,8 @@ impl Backlog {
 /// Reads the input of a client whose socket takes no more replies.
 #[cold]
 pub(super) fn fill(session: &mut SessionActor, cx: &mut Context<'_>) -> Result<(), CloseReason> {
-    let (record, replies) = (&session.client.record, session.output_bytes());
+    let record = &session.client.record;
+    let replies = session.output_bytes();
     // The next process has the socket of a subscriber that leaves.
     let is_shared = session.phase == Phase::Replicating
         || (session.phase == Phase::Leaving && record.topics.get().is_any());

@@ -51,7 +51,7 @@ enum AuthState {
     AclUser,
 }
 
-/// See the module.
+/// What a client has set on its connection.
 pub(super) struct ClientState {
     /// Identity, name, user, database and protocol version, which CLIENT LIST shows.
     pub(super) record: Rc<ClientRecord>,
@@ -95,10 +95,12 @@ impl ClientState {
 
     /// The state of a client that has set nothing except what its record contains.
     pub(super) fn of(record: Rc<ClientRecord>, is_authenticated: bool) -> Self {
-        let auth = match is_authenticated {
-            true if record.login().is_some() => AuthState::AclUser,
-            true => AuthState::ProxyUser,
-            false => AuthState::Missing,
+        let auth = if !is_authenticated {
+            AuthState::Missing
+        } else if record.login().is_some() {
+            AuthState::AclUser
+        } else {
+            AuthState::ProxyUser
         };
         Self {
             record,

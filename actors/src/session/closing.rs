@@ -11,7 +11,8 @@ use crate::message::client_error::CloseReason;
 /// How long a server may take to unblock the command of a client that is closed.
 const UNBLOCK_TIMEOUT_MS: u64 = 5000;
 
-/// The same for a client that has closed its sending side, or lost its login. It may still read, so it outlasts a stall of a server or a replica.
+/// Replaces [`UNBLOCK_TIMEOUT_MS`] for a client that has closed its sending side, or lost its
+/// login. Such a client may still read, so this limit outlasts a stall of a server or a replica.
 const LAST_REPLY_TIMEOUT_MS: u64 = 60_000;
 
 /// Interrupts the blocking command of the client. Returns false if none is running.
@@ -26,8 +27,8 @@ pub(super) fn close_later(session: &mut SessionActor, reason: CloseReason) -> bo
     let record = &session.client.record;
     if record.lingering_ms.get().is_some() {
         if is_running {
-            slog::warn!(session.worker.log, "a blocked client is closed before its server has answered: \
-                an element that the server takes now is lost"; "session" => record.id);
+            slog::warn!(session.worker.log, "a blocked client is closed before its server has \
+                answered: an element that the server takes now is lost"; "session" => record.id);
         }
         return false;
     }
@@ -84,7 +85,8 @@ fn is_revoked_early(session: &SessionActor) -> bool {
         && !(session.window.is_empty() && session.out.is_empty())
 }
 
-/// The same as [`close_later`] for a client that has closed its sending side during a blocking command.
+/// Like [`close_later`], but for a client that has closed its sending side during a blocking
+/// command.
 pub(super) fn close_after_input(session: &mut SessionActor) -> bool {
     session.input.is_half_closed = true;
     let is_closing = session.client.record.lingering_ms.get().is_some();

@@ -106,7 +106,7 @@ enum Outcome {
     Continue,
     /// The request stays in the input, and begins again later. Only before it has entered the window.
     Wait,
-    /// It is answered, queued or sent.
+    /// The request is answered, queued or sent.
     Answered,
 }
 
@@ -129,7 +129,7 @@ struct Request<'r> {
     planned: Planned<'r>,
     /// Why it would fail with several servers.
     unready: Option<Reason>,
-    /// It becomes part of a transaction.
+    /// Whether the request becomes part of a transaction.
     is_queued: bool,
     /// Set if it is sent to a shared connection as a transaction.
     unit: Option<UnitPlan>,

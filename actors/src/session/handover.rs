@@ -146,7 +146,9 @@ fn close_between_requests(
 
 /// Makes a blocking command that has taken nothing the next request.
 fn restore_withdrawn(session: &mut SessionActor) {
-    if let Some(request) = session.client.blocking.as_ref().and_then(|it| it.take_withdrawn()) {
+    if let Some(request) =
+        session.client.blocking.as_ref().and_then(|command| command.take_withdrawn())
+    {
         session.input.stalled = [&request[..], &session.input.stalled].concat().into();
         session.client.repeat_request();
         let command = session.client.record.last_command.get();
@@ -210,7 +212,8 @@ fn send_subscriber(
     session: &mut SessionActor,
     receiver: &ClientReceiver,
 ) -> Result<SentSubscriber, CloseReason> {
-    let (client, clients) = (handed(session)?, receiver.clients.clone());
+    let client = handed(session)?;
+    let clients = receiver.clients.clone();
     let (release, released) = oneshot::channel();
     let topics = Rc::clone(session.client.topics(&session.links.subscribers));
     let switch = switch::leave(topics, move |subscriptions| {
@@ -223,7 +226,8 @@ fn send_subscriber(
 
 /// Whether the receiver can continue everything that the client has begun.
 fn may_hand_over(session: &SessionActor, receiver: &ClientReceiver) -> bool {
-    let (client, record) = (&session.client, &session.client.record);
+    let client = &session.client;
+    let record = &session.client.record;
     let is_blocked = client.blocking.as_ref().is_some_and(|command| command.is_running());
     // A client with tracking, which stays, may have redirected its messages to this one.
     let may_keep_topics = receiver.accepts_subscribers && !record.is_addressed.get();
@@ -241,7 +245,8 @@ pub(super) fn may_leave(session: &SessionActor) -> bool {
 
 /// Whether the client has state that no other session can continue.
 fn is_bound(session: &SessionActor) -> bool {
-    let (client, record) = (&session.client, &session.client.record);
+    let client = &session.client;
+    let record = &session.client.record;
     client.transaction.is_open()
         || client.refused.is_open()
         || !matches!(*client.watched.borrow(), Watched::Nothing)

@@ -21,7 +21,7 @@ use crate::stats::slow_log::Stamps;
 /// The most requests of a client that are measured at the same time.
 const MEASURED_MAX: usize = 64;
 
-/// It runs on the primary, but does not write.
+/// The policy of WATCH, which runs on the primary, but does not write.
 const WATCH: Policy = Policy::Local(LocalCommand::Transaction(TransactionCommand::Watch));
 
 /// The counted requests without a reply.
@@ -41,7 +41,8 @@ pub(super) struct Measured {
 impl Measured {
     /// Adds the share of its key to the sampler.
     fn finish(&self, sampler: &mut Sampler) {
-        let (Cost { bytes, server_us }, keys) = (self.cost, u64::from(self.keys.max(1)));
+        let Cost { bytes, server_us } = self.cost;
+        let keys = u64::from(self.keys.max(1));
         sampler
             .measure(self.request, Cost { bytes: bytes / keys, server_us: share(server_us, keys) });
     }
@@ -119,13 +120,15 @@ pub(super) fn count_key(
     (key, slot): (&[u8], SlotId),
     (ticket, len, keys): (Ticket, u32, u32),
 ) {
-    let (worker, hit) = (&session.worker, hit(command, slot));
+    let worker = &session.worker;
+    let hit = hit(command, slot);
     let Some(request) = worker.stats.sampler.borrow_mut().record(key, hit, worker.clock.now_ms())
     else {
         return;
     };
     let cost = Cost { bytes: len.into(), server_us: 0 };
-    let (new, all) = (Measured { ticket, request, keys, cost }, &mut session.measured);
+    let new = Measured { ticket, request, keys, cost };
+    let all = &mut session.measured;
     if all.len() < MEASURED_MAX {
         all.push(new);
     } else if let Some(old) = all.get_mut(fastrand::usize(..2 * MEASURED_MAX)) {
@@ -151,7 +154,8 @@ pub(super) fn measure(session: &mut SessionActor, replies: &[ReplySpan], stamps:
     let place = |ticket: Ticket| ticket.number().wrapping_sub(first.ticket.number());
     // The requests of a batch have run one after the other.
     let batch_us = u64::from(stamps.read_us.wrapping_sub(stamps.written_us));
-    let (window, mut sampler) = (&session.window, session.worker.stats.sampler.borrow_mut());
+    let window = &session.window;
+    let mut sampler = session.worker.stats.sampler.borrow_mut();
     session.measured.retain(|measured| {
         let mut is_complete = window.is_sent(measured.ticket);
         let start = replies.partition_point(|reply| place(reply.ticket) < place(measured.ticket));

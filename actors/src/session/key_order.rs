@@ -84,7 +84,7 @@ pub(super) fn must_wait(
     must_wait_for_keys(&mut session.stages.keys_in_flight, &keys, is_strict, may_share_slot)
 }
 
-/// The same for a transaction with these keys.
+/// Like [`must_wait`], but for a transaction with these keys.
 pub(super) fn must_unit_wait(
     stages: &mut StageState,
     (worker, window): (&Worker, &ReplyWindow),

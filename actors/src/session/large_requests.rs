@@ -104,8 +104,10 @@ pub(super) fn take_read(
 /// The start and the missing bytes of a large, incomplete request at the end of `data`.
 #[cold]
 fn large_incomplete(data: &[u8], limits: RequestLimits) -> Option<(usize, usize)> {
-    let (mut framer, mut spans) = (RequestFramer::new(limits), Vec::new());
-    let (mut start, mut is_end_checked) = (0, false);
+    let mut framer = RequestFramer::new(limits);
+    let mut spans = Vec::new();
+    let mut start = 0;
+    let mut is_end_checked = false;
     loop {
         let rest = data.get(start..).filter(|rest| rest.len() > LARGE_REQUEST_BYTES)?;
         match framer.next(rest, &mut spans) {

@@ -179,7 +179,7 @@ impl SessionActor {
         self.may_enter_with(self.output_bytes())
     }
 
-    /// The same if the number of unsent bytes is known.
+    /// Like [`Self::may_enter`], for a caller that knows `output`, the number of unsent bytes.
     #[inline(always)]
     pub(super) fn may_enter_with(&self, output: usize) -> bool {
         let output_max = self.worker.settings.config.session_output_pause_bytes;
@@ -312,7 +312,8 @@ impl SessionActor {
     fn poll_read(&mut self, cx: &mut TaskContext<'_>) -> Poll<Result<Option<Bytes>, CloseReason>> {
         let is_large = self.input.partial.len() + self.input.missing > LARGE_REQUEST_BYTES;
         let makes_way = self.must_make_way();
-        let (io, backlog) = (&mut self.io, &mut self.input.backlog);
+        let io = &mut self.io;
+        let backlog = &mut self.input.backlog;
         let (read, data) = if is_large {
             self.input.large.reserve(&mut self.input.partial, self.input.missing);
             let bytes_max = if makes_way { TURN_BYTES_MAX } else { usize::MAX };
@@ -376,7 +377,8 @@ impl SessionActor {
     #[cold]
     fn finish(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
         if self.close_reason == CloseReason::Shutdown && self.input.backlog.bytes() > 0 {
-            slog::warn!(self.worker.log, "a long pipeline was executed in part: its client did not read within shutdown_timeout";
+            slog::warn!(self.worker.log, "a long pipeline was executed in part: its client did \
+                not read within shutdown_timeout";
                 "session" => self.client.record.id, "unread_bytes" => self.input.backlog.bytes());
         }
         if self.input.is_half_closed && !self.io.is_tls() {
@@ -418,7 +420,8 @@ fn has_output(session: &SessionActor) -> bool {
 /// Updates the statistics for the requests whose replies are about to be written.
 #[inline]
 fn count_answered(session: &mut SessionActor) {
-    let (worker, window) = (&session.worker, &mut session.window);
+    let worker = &session.worker;
+    let window = &mut session.window;
     // The latency includes the time in the proxy since the reply was read.
     worker.clock.refresh();
     let now_us = worker.clock.now_us();

@@ -19,10 +19,10 @@ use crate::subscribers::marker::is_marker;
 /// The start of a message about changed keys. The keys follow.
 const INVALIDATE: &[u8] = b"*2\r\n$10\r\ninvalidate\r\n";
 
-/// The same for a client that has subscribed with RESP2.
+/// Replaces [`INVALIDATE`] for a client that has subscribed with RESP2.
 const CHANNEL_MESSAGE: &[u8] = b"*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n";
 
-/// See the module. Most clients never get a message.
+/// The messages of a client's subscriptions. Most clients never get one.
 #[derive(Debug, Default)]
 pub(super) struct Pushes(Option<Box<Messages>>);
 
@@ -151,11 +151,14 @@ pub(super) fn refusal_for_subscriber(planned: &Planned<'_>, protocol: Protocol) 
                 | LocalCommand::Reset
         )
     );
-    let command = planned.command.filter(|_| !is_allowed && protocol == Protocol::Resp2)?;
+    if is_allowed || protocol != Protocol::Resp2 {
+        return None;
+    }
+    let command = planned.command?;
     let code = if command.name() == "exec" { text::EXEC_REFUSED } else { "ERR " };
     Some(format!(
-        "{code}Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are \
-         allowed in this context",
+        "{code}Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / \
+         RESET are allowed in this context",
         command.name()
     ))
 }

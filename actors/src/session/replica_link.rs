@@ -45,7 +45,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 /// Where a command leaves the new link for the session.
 pub(super) type NewLink = Rc<Cell<Option<Box<ReplicaLink>>>>;
 
-/// See the module.
+/// The connection to the server whose replication stream a client reads.
 pub(crate) struct ReplicaLink {
     server: Box<dyn Stream>,
     /// With one server: the client is disconnected before a slot gets another one.
@@ -126,7 +126,7 @@ impl ReplicaLink {
             }
             let is_port =
                 args.get(1).is_some_and(|option| option.eq_ignore_ascii_case(b"listening-port"));
-            if let Some(port) = args.get(2).filter(|_| is_port) {
+            if is_port && let Some(port) = args.get(2) {
                 self.port = std::str::from_utf8(port).unwrap_or_default().parse().unwrap_or(0);
             }
             self.to_server.extend_from_slice(request);

@@ -48,7 +48,7 @@ pub(super) fn must_wait(session: &mut SessionActor, planned: &Planned<'_>) -> bo
     must_wait_for_slots(session, &slots, access)
 }
 
-/// The same for a request with these slots.
+/// Like [`must_wait`], but for a request with these slots.
 #[inline(never)]
 pub(super) fn must_wait_for_slots(
     session: &mut SessionActor,
@@ -72,7 +72,8 @@ pub(super) fn needs_primary(
     planned: &Planned<'_>,
     args: &Args<'_>,
 ) -> bool {
-    let (worker, client) = (&session.worker, &session.client);
+    let worker = &session.worker;
+    let client = &session.client;
     client.reads_from_primaries(worker.clock.now_ms())
         || (worker.settings.config.checks_misses()
             && (client.is_marked || may_hide_miss(&worker.commands, planned, args)))

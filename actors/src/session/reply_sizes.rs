@@ -37,7 +37,7 @@ const BYTES_MAX: usize = 1024 * 1024 * 1024;
 /// After this many batches without a large reply, a session leaves the connection for large replies.
 const SMALLER_BATCHES_MIN: u8 = 64;
 
-/// See the module.
+/// The estimate of the size of a session's replies, which limits its requests in flight.
 #[derive(Debug)]
 pub(super) struct ReplySizes {
     /// The expected size of the next reply.
@@ -200,7 +200,8 @@ impl ReplySizes {
     /// An estimate of the largest reply in a batch: the size of a reply that arrives in pieces, or the
     /// mean size of the others.
     fn largest(&mut self, batch: &ReplyBatch) -> usize {
-        let (mut bytes, mut replies) = (batch.data.len(), batch.replies.len());
+        let mut bytes = batch.data.len();
+        let mut replies = batch.replies.len();
         let mut largest = 0;
         if let Some(first) = batch.replies.first().filter(|first| first.piece == Piece::Last) {
             bytes -= first.len as usize;

@@ -21,7 +21,8 @@ impl Handler<Suspend> for SessionActor {
         }
         // Without a free descriptor, the session continues.
         let Ok(socket) = socket::duplicate(&self.io) else { return };
-        let (id, slot) = (self.client.record.id, self.slot.another());
+        let id = self.client.record.id;
+        let slot = self.slot.another();
         self.links.supervisor.do_send(ClientIdle { id, socket, slot });
         self.close(CloseReason::Suspended, ctx);
     }
@@ -48,7 +49,8 @@ fn may_suspend(session: &SessionActor) -> bool {
 
 /// Whether the router may still send reads of this session to primaries. It would not do that for the next session.
 fn may_have_recent_writes(session: &SessionActor) -> bool {
-    let (config, record) = (&session.worker.settings.config, &session.client.record);
+    let config = &session.worker.settings.config;
+    let record = &session.client.record;
     let idle_ms = session.worker.clock.now_ms().saturating_sub(record.progress_ms.get());
     config.replica_reads == ReplicaReads::OwnWrites
         && u128::from(idle_ms) <= config.replica_lag_max.as_millis()

@@ -35,7 +35,7 @@ pub(super) use watched::{Watched, WatchedKeys};
 /// Why a request cannot be queued.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum QueueError {
-    /// It is invalid, or not supported.
+    /// The request is invalid, or not supported.
     Rejected(Rejection),
     /// It is not possible in a transaction of this proxy.
     Text(&'static str),
@@ -101,7 +101,7 @@ pub(super) struct Queue {
     pub(super) feeds_queue: bool,
     /// The user as which the server has to run the requests.
     pub(super) script_user: Option<ScriptUser>,
-    /// It is one script, which is sent without MULTI.
+    /// Whether the queue is one script, which is sent without MULTI.
     pub(super) is_bare: bool,
     /// Where each request for the server ends.
     ends: Vec<usize>,
@@ -129,7 +129,7 @@ pub(super) struct Queue {
     pub(super) has_error: bool,
 }
 
-/// See the module.
+/// The requests that a client has queued since MULTI. `None` outside a transaction.
 #[derive(Default)]
 pub(super) struct Transaction(Option<Box<Queue>>);
 
@@ -192,10 +192,12 @@ impl Transaction {
         }
     }
 
-    /// The same because the server of a slot is busy. EXEC then gets the answer of this server.
+    /// Makes EXEC fail because the server of a slot is busy. EXEC then gets the answer of this
+    /// server.
     pub(super) fn abort_for(&mut self, slot: Option<SlotId>) {
         if let Some(queue) = &mut self.0 {
-            (queue.has_error, queue.slots) = (true, Vec::from_iter(slot));
+            queue.has_error = true;
+            queue.slots = Vec::from_iter(slot);
         }
     }
 
@@ -232,7 +234,8 @@ impl Transaction {
         queue.runs_script |= planned.command.is_some_and(Command::runs_script);
         queue.feeds_queue |= planned.command.is_some_and(Command::feeds_queue);
         queue.has_local |= matches!(planned.plan, Plan::Local(_));
-        queue.reads_data |= planned.command.is_none_or(|it| it.may_have_large_reply(args.len()));
+        queue.reads_data |=
+            planned.command.is_none_or(|command| command.may_have_large_reply(args.len()));
         let added = if is_allowed {
             queue.add(commands, planned, args, frame, limits)
         } else {
@@ -287,7 +290,8 @@ impl Queue {
                 Place::Server(needs_one) => reason = needs_one,
                 Place::Proxy { runs_first } => {
                     if let Some(command) = planned.command {
-                        let (command, frame) = (command.id(), frame.to_vec());
+                        let command = command.id();
+                        let frame = frame.to_vec();
                         let answer = StepAnswer::Command { local: *local, command, frame };
                         self.answer_later(answer, runs_first);
                     }
@@ -304,7 +308,8 @@ impl Queue {
         if self.is_complete {
             return Err(QueueError::Text(AFTER_ALL_SERVERS));
         }
-        let (keys, slots_before) = (commands.request_keys(args), self.slots.len().max(1));
+        let keys = commands.request_keys(args);
+        let slots_before = self.slots.len().max(1);
         for key in &keys {
             let slot = limits.slots.slot_of(key);
             if !self.slots.contains(&slot) {

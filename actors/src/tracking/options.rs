@@ -1,5 +1,7 @@
 //! The options of CLIENT TRACKING, with the checks and the errors of Redis.
 
+use std::fmt;
+
 use command::Args;
 
 use crate::message::client_error::text;
@@ -16,7 +18,66 @@ pub(crate) enum Selection {
     OptOut,
 }
 
-/// See the module.
+/// Why the options of CLIENT TRACKING are refused. The text is the reply to the client.
+#[derive(Debug)]
+pub(crate) enum OptionsError {
+    Syntax,
+    SecondRedirect,
+    RedirectNotInteger,
+    NoSuchClient,
+    PrefixWithoutBroadcast,
+    SelectionWithBroadcast,
+    BothSelections,
+    BroadcastSwitched,
+    SelectionSwitched,
+    OverlapsExisting { prefix: String, existing: String },
+    OverlapsProvided { prefix: String, other: String },
+}
+
+/// The texts are those of Redis, including their punctuation.
+impl fmt::Display for OptionsError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Syntax => f.write_str(text::SYNTAX),
+            Self::SecondRedirect => {
+                f.write_str("ERR A client can only redirect to a single other client")
+            }
+            Self::RedirectNotInteger => f.write_str(text::NOT_INTEGER),
+            Self::NoSuchClient => f.write_str(NO_SUCH_CLIENT),
+            Self::PrefixWithoutBroadcast => {
+                f.write_str("ERR PREFIX option requires BCAST mode to be enabled")
+            }
+            Self::SelectionWithBroadcast => {
+                f.write_str("ERR OPTIN and OPTOUT are not compatible with BCAST")
+            }
+            Self::BothSelections => {
+                f.write_str("ERR You can't specify both OPTIN mode and OPTOUT mode")
+            }
+            Self::BroadcastSwitched => f.write_str(
+                "ERR You can't switch BCAST mode on/off before disabling tracking for this \
+                 client, and then re-enabling it with a different mode.",
+            ),
+            Self::SelectionSwitched => f.write_str(
+                "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this \
+                 client, and then re-enabling it with a different mode.",
+            ),
+            Self::OverlapsExisting { prefix, existing } => write!(
+                f,
+                "ERR Prefix '{prefix}' overlaps with an existing prefix '{existing}'. Prefixes \
+                 for a single client must not overlap."
+            ),
+            Self::OverlapsProvided { prefix, other } => write!(
+                f,
+                "ERR Prefix '{prefix}' overlaps with another provided prefix '{other}'. \
+                 Prefixes for a single client must not overlap."
+            ),
+        }
+    }
+}
+
+impl std::error::Error for OptionsError {}
+
+/// The options that a client has given to CLIENT TRACKING ON.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TrackingOptions {
     /// The id of the client that receives the messages; 0: this client itself.
@@ -31,22 +92,21 @@ pub(crate) struct TrackingOptions {
 
 impl TrackingOptions {
     /// Parses `CLIENT TRACKING ON option...`.
-    pub(crate) fn parse(args: &Args<'_>) -> Result<Self, String> {
-        let (mut options, mut has_both) = (Self::default(), false);
+    pub(crate) fn parse(args: &Args<'_>) -> Result<Self, OptionsError> {
+        let mut options = Self::default();
+        let mut has_both = false;
         let mut words = args.iter().skip(3).peekable();
         while let Some(word) = words.next() {
             let has_value = words.peek().is_some();
             match &*word.to_ascii_lowercase() {
                 b"redirect" if has_value => {
                     if options.redirect != 0 {
-                        return Err(
-                            "ERR A client can only redirect to a single other client".into()
-                        );
+                        return Err(OptionsError::SecondRedirect);
                     }
                     let id = words.next().and_then(|id| std::str::from_utf8(id).ok()?.parse().ok());
-                    let id: i64 = id.ok_or(text::NOT_INTEGER)?;
+                    let id: i64 = id.ok_or(OptionsError::RedirectNotInteger)?;
                     // Ids are positive: no client has a negative one.
-                    options.redirect = u64::try_from(id).map_err(|_| NO_SUCH_CLIENT)?;
+                    options.redirect = u64::try_from(id).map_err(|_| OptionsError::NoSuchClient)?;
                 }
                 b"prefix" if has_value => options.prefixes.extend(words.next().map(Box::from)),
                 b"bcast" => options.is_broadcast = true,
@@ -59,62 +119,50 @@ impl TrackingOptions {
                     has_both |= options.selection == Selection::OptIn;
                     options.selection = Selection::OptOut;
                 }
-                _ => return Err(text::SYNTAX.to_owned()),
+                _ => return Err(OptionsError::Syntax),
             }
         }
         if !options.is_broadcast && !options.prefixes.is_empty() {
-            return Err("ERR PREFIX option requires BCAST mode to be enabled".into());
+            return Err(OptionsError::PrefixWithoutBroadcast);
         }
         if options.is_broadcast && options.selection != Selection::All {
-            return Err("ERR OPTIN and OPTOUT are not compatible with BCAST".into());
+            return Err(OptionsError::SelectionWithBroadcast);
         }
         if has_both {
-            return Err("ERR You can't specify both OPTIN mode and OPTOUT mode".into());
+            return Err(OptionsError::BothSelections);
         }
         Ok(options)
     }
 
     /// Checks new options, and adds the prefixes of the current ones.
-    pub(crate) fn replacing(mut self, current: Option<&Self>) -> Result<Self, String> {
+    pub(crate) fn replacing(mut self, current: Option<&Self>) -> Result<Self, OptionsError> {
         let old: &[Box<[u8]>] = current.map_or(&[], |current| &current.prefixes);
         if let Some(current) = current {
             if current.is_broadcast != self.is_broadcast {
-                return Err(
-                    "ERR You can't switch BCAST mode on/off before disabling tracking for this \
-                            client, and then re-enabling it with a different mode."
-                        .into(),
-                );
+                return Err(OptionsError::BroadcastSwitched);
             }
             let is_switch = current.selection != Selection::All
                 && self.selection != Selection::All
                 && current.selection != self.selection;
             if is_switch {
-                return Err(
-                    "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for \
-                            this client, and then re-enabling it with a different mode."
-                        .into(),
-                );
+                return Err(OptionsError::SelectionSwitched);
             }
         }
         for (index, prefix) in self.prefixes.iter().enumerate() {
             let overlaps = |other: &[u8]| prefix.starts_with(other) || other.starts_with(prefix);
             let shown = |prefix: &[u8]| String::from_utf8_lossy(prefix).into_owned();
             if let Some(existing) = old.iter().find(|other| overlaps(other)) {
-                return Err(format!(
-                    "ERR Prefix '{}' overlaps with an existing prefix '{}'. Prefixes for a single \
-                     client must not overlap.",
-                    shown(prefix),
-                    shown(existing)
-                ));
+                return Err(OptionsError::OverlapsExisting {
+                    prefix: shown(prefix),
+                    existing: shown(existing),
+                });
             }
             let others = self.prefixes.get(index + 1..).unwrap_or_default();
             if let Some(other) = others.iter().find(|other| overlaps(other)) {
-                return Err(format!(
-                    "ERR Prefix '{}' overlaps with another provided prefix '{}'. Prefixes for a \
-                     single client must not overlap.",
-                    shown(prefix),
-                    shown(other)
-                ));
+                return Err(OptionsError::OverlapsProvided {
+                    prefix: shown(prefix),
+                    other: shown(other),
+                });
             }
         }
         self.prefixes.splice(0..0, old.iter().cloned());

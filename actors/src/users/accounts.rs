@@ -14,7 +14,7 @@ const KEPT_MAX: usize = 1024;
 /// After a pause, a user may send the requests of this time at once.
 const BURST_NS: u64 = 100_000_000;
 
-/// See the module.
+/// The account of each ACL user, by name: its limits and its counters.
 #[derive(Debug, Default)]
 pub struct Accounts(Mutex<BTreeMap<String, Arc<Account>>>);
 

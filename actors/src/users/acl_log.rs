@@ -34,7 +34,7 @@ pub(crate) struct AclEntry {
     pub(crate) client: String,
 }
 
-/// See the module. The newest entry is the first.
+/// The logins and requests that the proxy has denied. The newest entry is the first.
 #[derive(Debug, Default)]
 pub(crate) struct AclLog(Mutex<VecDeque<AclEntry>>);
 

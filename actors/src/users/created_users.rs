@@ -22,7 +22,7 @@ pub(crate) struct Purpose {
     pub(crate) rules: [Vec<u8>; 2],
 }
 
-/// See the module.
+/// The users for scripts that this process has created on servers.
 #[derive(Debug, Default)]
 pub(crate) struct CreatedUsers(Mutex<Users>);
 
@@ -71,7 +71,8 @@ impl CreatedUsers {
         &self,
         is_needed: impl Fn(&Purpose, Duration) -> bool,
     ) -> BTreeMap<BackendAddr, Vec<String>> {
-        let (mut users, mut unused) = (self.locked(), BTreeMap::<_, Vec<_>>::new());
+        let mut users = self.locked();
+        let mut unused = BTreeMap::<_, Vec<_>>::new();
         users.current.retain(|purpose, (_, used)| is_needed(purpose, used.elapsed()));
         for (name, (server, _)) in users.all.extract_if(|_, (_, user)| Arc::strong_count(user) == 1)
         {

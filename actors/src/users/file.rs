@@ -8,7 +8,7 @@ use acl::UserFile;
 use config::Config;
 use net::watched::{Expiring, Watched};
 
-/// See the module.
+/// The parsed content of `acl_file`.
 #[derive(Debug)]
 pub struct AclFile(pub(crate) UserFile);
 
@@ -41,7 +41,8 @@ impl AclFile {
                     Err("without the user `default`, every client could do everything".to_owned())
                 }
                 (false, ..) if new.is_empty() => Err(format!(
-                    "it has no user, so every client could do everything: add `user default off`, or set `{setting}`"
+                    "it has no user, so every client could do everything: add `user default off`, \
+                     or set `{setting}`"
                 )),
                 _ => Ok(Self(new)),
             }

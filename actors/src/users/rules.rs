@@ -27,7 +27,8 @@ impl UserRules {
             pairs.iter().find_map(|[name, value]| (name.as_str() == Some(wanted)).then_some(value))
         };
         let is = |name, text: &str| field(name).and_then(Value::as_str) == Some(text);
-        let (flags, hashes) = (field("flags")?.as_array()?, field("passwords")?.as_array()?);
+        let flags = field("flags")?.as_array()?;
+        let hashes = field("passwords")?.as_array()?;
         let has_flag = |wanted: &str| flags.iter().any(|flag| flag.as_str() == Some(wanted));
         let selectors = field("selectors")?.as_array()?;
         // Only Valkey has this field.

@@ -26,7 +26,8 @@ impl ReplyWindow {
     /// Settles requests with the replies of a backend. Replies that can leave now are appended to `out`.
     pub(crate) fn settle_batch(&mut self, batch: &ReplyBatch, out: &mut OutBuffer) {
         self.stamp(batch.stamps);
-        let (mut replies, mut start) = (batch.replies.as_slice(), 0);
+        let mut replies = batch.replies.as_slice();
+        let mut start = 0;
         while let Some(first) = replies.first() {
             let data = batch.data.get(start..).unwrap_or_default();
             let mut taken = if first.ticket.number() == self.head {
@@ -62,9 +63,14 @@ fn pass_on(
     out: &mut OutBuffer,
 ) -> Taken {
     let mut taken = Taken::default();
-    let first = window.entries.front().filter(|_| !window.recorder.is_oldest_slow());
-    let Some(tag) = first.map(|entry| entry.tag) else { return taken };
-    let (mut count, mut request_bytes, mut recorded_bytes) = (0, 0, 0);
+    let Some(oldest) = window.entries.front() else { return taken };
+    if window.recorder.is_oldest_slow() {
+        return taken;
+    }
+    let tag = oldest.tag;
+    let mut count = 0;
+    let mut request_bytes = 0;
+    let mut recorded_bytes = 0;
     let is_error = |reply: &[u8]| reply.first() == Some(&b'-');
     // The end of the replies in `data` that are in `out`. Neighbors are copied together.
     let mut copied = 0;
@@ -120,7 +126,8 @@ fn pass_on(
 #[inline]
 fn hold(window: &mut ReplyWindow, replies: &[ReplySpan], data: &[u8]) -> Taken {
     let mut taken = Taken::default();
-    let (start, stamps) = (window.held.bytes.len(), window.stamps);
+    let start = window.held.bytes.len();
+    let stamps = window.stamps;
     for reply in replies {
         let index = reply.ticket.number().wrapping_sub(window.head) as usize;
         let Some(entry) = window.entries.get_mut(index) else { break };
@@ -141,7 +148,8 @@ fn hold(window: &mut ReplyWindow, replies: &[ReplySpan], data: &[u8]) -> Taken {
 #[inline(never)]
 fn hold_parts(window: &mut ReplyWindow, replies: &[ReplySpan], data: &[u8]) -> Taken {
     let mut taken = Taken::default();
-    let (stamps, mut last) = (window.stamps, None);
+    let stamps = window.stamps;
+    let mut last = None;
     for reply in replies {
         let state = window.entry(reply.ticket).map(|entry| &entry.state);
         let waits =
@@ -155,7 +163,10 @@ fn hold_parts(window: &mut ReplyWindow, replies: &[ReplySpan], data: &[u8]) -> T
         taken.replies += 1;
         taken.bytes += reply.len as usize;
     }
-    let Some(data) = data.get(..taken.bytes).filter(|_| taken.replies > 1) else {
+    if taken.replies <= 1 {
+        return Taken::default();
+    }
+    let Some(data) = data.get(..taken.bytes) else {
         return Taken::default();
     };
     let mut copy = Bytes::copy_from_slice(data);

@@ -26,12 +26,13 @@ impl ReplyWindow {
     #[cold]
     pub(crate) fn expand(&mut self, ticket: Ticket, values: ReadValues) {
         let index = ticket.number().wrapping_sub(self.head) as usize;
-        if !self.entries.get(index).is_some_and(|it| matches!(it.state, EntryState::Waiting)) {
+        if !self.entries.get(index).is_some_and(|entry| matches!(entry.state, EntryState::Waiting))
+        {
             return;
         }
         self.plan_merge(ticket, Merge::of_one());
         if let Some(EntryState::Merging(merging)) =
-            self.entries.get_mut(index).map(|it| &mut it.state)
+            self.entries.get_mut(index).map(|entry| &mut entry.state)
         {
             merging.compressed = Some(values);
         }

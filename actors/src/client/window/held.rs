@@ -21,7 +21,7 @@ impl HeldReply {
     }
 }
 
-/// See the module.
+/// One buffer for the small replies that wait for the reply to an earlier request.
 #[derive(Debug, Default)]
 pub(super) struct HeldReplies {
     pub(super) bytes: Vec<u8>,

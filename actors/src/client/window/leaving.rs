@@ -10,7 +10,8 @@ impl ReplyWindow {
     #[inline]
     pub(super) fn pop_head(&mut self, error: Option<ErrorCode>, stamps: Stamps) {
         let Some(entry) = self.entries.front() else { return };
-        let (tag, recorded_bytes) = (entry.tag, entry.recorded_bytes);
+        let tag = entry.tag;
+        let recorded_bytes = entry.recorded_bytes;
         // INVARIANT S-3.
         self.request_bytes -= entry.request_bytes as usize;
         self.maybe_large -= usize::from(tag.may_be_large);
@@ -41,7 +42,8 @@ impl ReplyWindow {
                 EntryState::Segments(segments) => {
                     self.segment_bytes -= segments.len;
                     let pieces = std::mem::take(&mut segments.pieces);
-                    let (is_whole, stamps) = (segments.is_whole, segments.stamps);
+                    let is_whole = segments.is_whole;
+                    let stamps = segments.stamps;
                     if !is_muted {
                         pieces.iter().for_each(|piece| out.push(piece));
                     }
@@ -58,7 +60,9 @@ impl ReplyWindow {
                 }
                 EntryState::Merging(merging) => {
                     let codec = self.codec.as_ref().zip(merging.compressed);
-                    if !merging.is_whole || codec.is_some_and(|(it, _)| it.must_wait(out.len())) {
+                    if !merging.is_whole
+                        || codec.is_some_and(|(codec, _)| codec.must_wait(out.len()))
+                    {
                         break;
                     }
                     self.segment_bytes -= merging.len;

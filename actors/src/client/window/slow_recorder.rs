@@ -41,7 +41,7 @@ pub(crate) struct RecordedRequest {
     recorded_bytes: u16,
 }
 
-/// See the module.
+/// Keeps the arguments of the requests in the window, in case one of them turns out to be slow.
 #[derive(Debug)]
 pub(crate) struct SlowRecorder {
     /// Requests that take at least this time are slow. `u32::MAX` disables the recorder.

@@ -34,7 +34,7 @@ impl Tag {
         Self { command: planned.command.map(Command::id), class, may_be_large, entered_us }
     }
 
-    /// The same for a request that is sent unchanged to the server of its key.
+    /// The tag of a request that is sent unchanged to the server of its key.
     pub(crate) fn forwarded(command: &Command, args: usize, entered_us: u32) -> Self {
         let is_read = command.access() == Access::Read;
         Self {

@@ -13,7 +13,7 @@ use std::task::Waker;
 /// An empty queue keeps its memory if it has room for at most this many messages.
 const KEPT_MAX: usize = 8;
 
-/// See the module.
+/// The messages that wait for a session to read them.
 #[derive(Debug)]
 pub(super) struct Queue<M> {
     /// The number of messages, which the receiver reads without the lock.

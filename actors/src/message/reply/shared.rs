@@ -27,7 +27,7 @@ pub(crate) struct Reader {
     pub(crate) request: ForwardRequest,
 }
 
-/// See the module.
+/// The requests that share one read. Each of them gets its reply.
 #[derive(Debug)]
 pub(super) struct Readers {
     pub(super) all: Vec<Reader>,
@@ -68,10 +68,13 @@ impl Reader {
             Reply::Batch(ReplyBatch { data, replies, stamps }) => {
                 let own = replies.iter().map(|span| ReplySpan { ticket, part, ..*span }).collect();
                 let batch = ReplyBatch { data: data.clone(), replies: own, stamps: *stamps };
-                self.reply_to.send(match waiting.filter(|_| self.reply_to.is_session()).cloned() {
-                    Some(waiting) => Reply::Shared(Box::new(SharedReply { batch, waiting })),
-                    None => Reply::Batch(batch),
-                });
+                let reply = match waiting {
+                    Some(waiting) if self.reply_to.is_session() => {
+                        Reply::Shared(Box::new(SharedReply { batch, waiting: waiting.clone() }))
+                    }
+                    _ => Reply::Batch(batch),
+                };
+                self.reply_to.send(reply);
             }
             Reply::Failed(RepliesFailed { failed, text, stamps }) => {
                 let failed = failed.iter().map(|(.., failure)| (ticket, part, *failure)).collect();

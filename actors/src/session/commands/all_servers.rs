@@ -43,7 +43,7 @@ enum Failure {
     Proxy(RequestFailure),
     /// The encoded error of a server, which has executed nothing.
     Server(Bytes),
-    /// The same, but other servers have executed the command.
+    /// The encoded error of a server, while other servers have executed the command.
     Partial(Bytes),
     /// An error of the proxy.
     Text(&'static str),

@@ -54,7 +54,8 @@ pub(super) fn authenticate(
     user: Option<&[u8]>,
     password: &[u8],
 ) -> Result<bool, &'static str> {
-    let (worker, now_ms) = (call.worker, call.worker.clock.now_ms());
+    let worker = call.worker;
+    let now_ms = call.worker.clock.now_ms();
     let own = Credentials {
         user: worker.settings.session_credentials.user.clone(),
         password: worker.shared.users.password(),
@@ -78,7 +79,8 @@ pub(super) fn authenticate(
             call.client.set_authenticated(true, now_ms);
         }
         _ => {
-            let (object, user) = ("AUTH".to_owned(), shown(user));
+            let object = "AUTH".to_owned();
+            let user = shown(user);
             if let Some(audit) = &worker.settings.audit {
                 let entry = AuditEntry { user: user.clone(), ..call.client.record.audited("auth") };
                 audit.queue(
@@ -104,7 +106,8 @@ fn is_own_login(own: &Credentials, second: &Secret, user: &[u8], password: &[u8]
 
 /// Replies to a wrong password after a delay. The next request of the client waits for the reply.
 pub(super) fn refuse_password(call: &mut Call<'_>) {
-    let (worker, record) = (call.worker, &call.client.record);
+    let worker = call.worker;
+    let record = &call.client.record;
     let now_ms = worker.clock.now_ms();
     worker.counters.wrong_passwords_total.add(1);
     let delay = worker.failed_logins.add(now_ms);

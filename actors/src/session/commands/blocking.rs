@@ -67,7 +67,8 @@ struct Answer {
 }
 
 pub(super) fn block(call: &mut Call<'_>) {
-    let (request, format) = (Request::new(call), call.format);
+    let request = Request::new(call);
+    let format = call.format;
     if call.command.name().starts_with("xread") {
         call.report_untracked(&request.keys.names);
     }
@@ -139,11 +140,11 @@ impl Blocking {
             }
             let is_null = matches!(&answer.reply[..], b"*-1\r\n" | b"$-1\r\n" | b"_\r\n");
             if is_final || !is_null || !answer.may_be_early {
-                return match is_converting {
-                    true => converted(&answer.reply, self.request.shape(self.servers.worker()))
-                        .map(Some),
-                    false => Ok(Some(answer.reply)),
-                };
+                if !is_converting {
+                    return Ok(Some(answer.reply));
+                }
+                let shape = self.request.shape(self.servers.worker());
+                return converted(&answer.reply, shape).map(Some);
             }
             self.request.record_wait();
         }
@@ -171,7 +172,8 @@ impl Blocking {
 
     /// Runs the command once. If the client closes its sending side, the server sees the same.
     async fn attempt(&mut self, conn: &mut DedicatedConn) -> Result<Answer, RequestFailure> {
-        let (interruption, mut is_sent) = (Rc::clone(&self.interruption), false);
+        let interruption = Rc::clone(&self.interruption);
+        let mut is_sent = false;
         tokio::select! {
             biased;
             () = interruption.requested(Cause::EndOfInput) => {}
@@ -209,15 +211,21 @@ impl Blocking {
         conn.send(&encoded).await.map_err(|error| failed(&error))?;
         *is_sent = true;
         self.blocked.record_blocked();
-        let (recalled, cause) = (conn.reservation.recalled(Recall::Finish), self.least_cause());
+        let recalled = conn.reservation.recalled(Recall::Finish);
+        let cause = self.least_cause();
         let process = conn.process();
         let by_client = tokio::select! {
             biased;
             // ORDER: the read fails if the server is given up.
             _ = recalled => None,
             reply = conn.read() => {
-                let (reply, may_be_early) = (reply.map_err(|error| failed(&error))?, id.is_none());
-                return Ok(Answer { reply, is_unblocked: false, is_by_client: false, may_be_early });
+                let reply = reply.map_err(|error| failed(&error))?;
+                return Ok(Answer {
+                    reply,
+                    is_unblocked: false,
+                    is_by_client: false,
+                    may_be_early: id.is_none(),
+                });
             }
             how = self.blocked.unblocked() => Some(how),
             () = self.interruption.requested(cause) => None,
@@ -233,7 +241,8 @@ impl Blocking {
             // The command has a short time limit.
             None => conn.read().await,
         };
-        let (reply, is_by_client) = (reply.map_err(|error| failed(&error))?, by_client.is_some());
+        let reply = reply.map_err(|error| failed(&error))?;
+        let is_by_client = by_client.is_some();
         Ok(Answer { reply, is_unblocked: true, is_by_client, may_be_early: true })
     }
 
@@ -246,10 +255,10 @@ impl Blocking {
             self.request.record_wait();
         } else if !reply.starts_with(DedicatedConn::READ_ONLY) {
             let is_redirected = self.servers.is_redirected(reply).await;
-            return match is_redirected && !may_retry {
-                true => Err(RequestFailure::HeldTooLong),
-                false => Ok(is_redirected),
-            };
+            if is_redirected && !may_retry {
+                return Err(RequestFailure::HeldTooLong);
+            }
+            return Ok(is_redirected);
         } else if !self.is_in_failover {
             // The next connection is a new one, and the name of the server may lead to the new primary.
             return Ok(self.refusals == 1);

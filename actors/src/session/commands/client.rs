@@ -108,7 +108,7 @@ pub(super) fn no_evict(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
 pub(super) fn list(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     let filter = match list_filter(call.args) {
         Ok(filter) => filter,
-        Err(error) => return reply.error(&error),
+        Err(error) => return reply.error(&error.to_string()),
     };
     let lines = call.links.workers.ask(move |worker| worker.client_lines(&filter));
     call.ask_workers(lines, |lines, reply| {
@@ -125,7 +125,7 @@ pub(super) fn kill(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     let now_ms = i64::try_from(call.worker.clock.now_ms()).unwrap_or(i64::MAX);
     let (filter, is_old_form) = match kill_filter(call.args, own_id, settings, now_ms) {
         Ok(parsed) => parsed,
-        Err(error) => return reply.error(&error),
+        Err(error) => return reply.error(&error.to_string()),
     };
     let is_own = filter.matches(&call.client.record);
     if is_own {
@@ -138,24 +138,41 @@ pub(super) fn kill(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     let killed = async move {
         let killed = closed.await.into_iter().sum::<u64>() + u64::from(is_own);
         match acl_user {
-            Some(user) if killed == 0 && !logins.exists(&user).await => Err(no_such_user(&user)),
+            Some(user) if killed == 0 && !logins.exists(&user).await => {
+                Err(FilterError::NoSuchUser(user))
+            }
             _ => Ok(killed),
         }
     };
     call.ask_workers(killed, move |killed, reply| match (is_old_form, killed) {
-        (_, Err(error)) => reply.error(&error),
+        (_, Err(error)) => reply.error(&error.to_string()),
         (true, Ok(0)) => reply.error(text::NO_SUCH_CLIENT),
         (true, Ok(_)) => reply.ok(),
         (false, Ok(killed)) => reply.unsigned(killed),
     });
 }
 
-fn no_such_user(user: &str) -> String {
-    format!("ERR No such user '{user}'")
+/// Why the filter of CLIENT LIST or CLIENT KILL is refused. The text is the reply to the client.
+#[derive(Debug, thiserror::Error)]
+enum FilterError {
+    #[error("{}", text::SYNTAX)]
+    Syntax,
+    #[error("ERR Invalid client ID")]
+    InvalidListId,
+    #[error("{}", text::CLIENT_ID)]
+    InvalidKillId,
+    #[error("{}", text::MAXAGE)]
+    MaxAgeNotInteger,
+    #[error("ERR maxage should be greater than 0")]
+    MaxAgeNotPositive,
+    #[error("ERR No such user '{0}'")]
+    NoSuchUser(String),
+    #[error("ERR Unknown client type '{0}'")]
+    UnknownType(String),
 }
 
 /// `CLIENT LIST [TYPE type] [ID id...]`
-fn list_filter(args: &Args<'_>) -> Result<ClientFilter, String> {
+fn list_filter(args: &Args<'_>) -> Result<ClientFilter, FilterError> {
     let mut filter = ClientFilter::default();
     let Some(option) = args.get(2) else {
         return Ok(filter);
@@ -165,10 +182,10 @@ fn list_filter(args: &Args<'_>) -> Result<ClientFilter, String> {
     } else if option.eq_ignore_ascii_case(b"ID") && args.len() > 3 {
         for id in args.iter().skip(3) {
             let id = parse_integer(id).and_then(|id| u64::try_from(id).ok());
-            filter.ids.push(id.ok_or("ERR Invalid client ID")?);
+            filter.ids.push(id.ok_or(FilterError::InvalidListId)?);
         }
     } else {
-        return Err(text::SYNTAX.to_owned());
+        return Err(FilterError::Syntax);
     }
     Ok(filter)
 }
@@ -180,7 +197,7 @@ fn kill_filter(
     own_id: u64,
     settings: &Settings,
     now_ms: i64,
-) -> Result<(ClientFilter, bool), String> {
+) -> Result<(ClientFilter, bool), FilterError> {
     let mut filter = ClientFilter::default();
     let as_text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if args.len() == 3 {
@@ -190,10 +207,10 @@ fn kill_filter(
     let mut skips_caller = true;
     for index in (2..args.len()).step_by(2) {
         let name = args.get(index).unwrap_or_default();
-        let value = args.get(index + 1).ok_or(text::SYNTAX)?;
+        let value = args.get(index + 1).ok_or(FilterError::Syntax)?;
         if name.eq_ignore_ascii_case(b"ID") {
             let id = parse_integer(value).and_then(|id| u64::try_from(id).ok());
-            let id = id.filter(|id| *id > 0).ok_or(text::CLIENT_ID)?;
+            let id = id.filter(|id| *id > 0).ok_or(FilterError::InvalidKillId)?;
             filter.ids.push(id);
         } else if name.eq_ignore_ascii_case(b"TYPE") {
             filter.client_type = Some(client_type(value)?);
@@ -205,33 +222,33 @@ fn kill_filter(
             let user = as_text(value);
             let own = ["default", settings.session_credentials.user_or_default()];
             if !own.contains(&user.as_str()) && !is_acl_user(settings, &user) {
-                return Err(no_such_user(&user));
+                return Err(FilterError::NoSuchUser(user));
             }
             filter.user = Some(user);
         } else if name.eq_ignore_ascii_case(b"MAXAGE") {
-            let seconds = parse_integer(value).ok_or(text::MAXAGE)?;
+            let seconds = parse_integer(value).ok_or(FilterError::MaxAgeNotInteger)?;
             if seconds <= 0 {
-                return Err("ERR maxage should be greater than 0".to_owned());
+                return Err(FilterError::MaxAgeNotPositive);
             }
             filter.connected_until_ms = Some(now_ms.saturating_sub(seconds.saturating_mul(1000)));
         } else if name.eq_ignore_ascii_case(b"SKIPME") {
             skips_caller = value.eq_ignore_ascii_case(b"yes");
             if !skips_caller && !value.eq_ignore_ascii_case(b"no") {
-                return Err(text::SYNTAX.to_owned());
+                return Err(FilterError::Syntax);
             }
         } else {
-            return Err(text::SYNTAX.to_owned());
+            return Err(FilterError::Syntax);
         }
     }
     filter.spared_id = skips_caller.then_some(own_id);
     Ok((filter, false))
 }
 
-fn client_type(name: &[u8]) -> Result<ClientType, String> {
+fn client_type(name: &[u8]) -> Result<ClientType, FilterError> {
     match &*name.to_ascii_lowercase() {
         b"normal" => Ok(ClientType::Normal),
         b"pubsub" => Ok(ClientType::Subscriber),
         b"master" | b"slave" | b"replica" => Ok(ClientType::Server),
-        _ => Err(format!("ERR Unknown client type '{}'", String::from_utf8_lossy(name))),
+        _ => Err(FilterError::UnknownType(String::from_utf8_lossy(name).into_owned())),
     }
 }

@@ -48,7 +48,8 @@ pub(super) fn run(command: ClusterCommand, call: &mut Call<'_>, reply: &mut Repl
 
 impl Node {
     fn of(call: &Call<'_>) -> Self {
-        let (shared, local) = (&call.worker.shared, call.client.record.local);
+        let shared = &call.worker.shared;
+        let local = call.client.record.local;
         let advertised = call.worker.settings.config.host_proxy.rsplit_once(':');
         let advertised = advertised.and_then(|(host, port)| Some((host, port.parse().ok()?)));
         let (host, port) = match advertised {

@@ -20,7 +20,7 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
 type KeysBySlot = BTreeMap<SlotId, Vec<Box<[u8]>>>;
 
-/// See the module.
+/// Reserves the slots of `keys`, and opens a dedicated connection to their server.
 pub(super) async fn open(
     servers: &Servers,
     keys: &RequestKeys,
@@ -64,7 +64,7 @@ pub(super) async fn reserve(
     reserve_each(servers, keys, false).await?.pop().ok_or(RequestFailure::SlotOffline)
 }
 
-/// The same with one reservation for each server, if the request `may_split`.
+/// Like [`reserve`], but with one reservation for each server if the request `may_split`.
 pub(super) async fn reserve_each(
     servers: &Servers,
     keys: &RequestKeys,
@@ -87,7 +87,8 @@ pub(super) async fn reserve_each(
 
 /// Moves the keys of migrating slots to their targets: every request on a shared connection does so.
 pub(super) async fn move_keys(servers: &Servers, keys: &RequestKeys) -> Result<(), RequestFailure> {
-    let (own, worker) = (servers.mode().database, servers.worker());
+    let own = servers.mode().database;
+    let worker = servers.worker();
     let named =
         servers.slots_of(keys).into_iter().zip(&keys.names).map(|(slot, key)| (own, slot, &**key));
     let destinations = keys

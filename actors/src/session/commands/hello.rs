@@ -100,11 +100,12 @@ fn describe_server(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
 }
 
 impl<'a> Options<'a> {
-    fn parse(args: &Args<'a>) -> Result<Self, String> {
+    fn parse(args: &Args<'a>) -> Result<Self, Failure> {
         let mut options = Self::default();
         let mut index = 2;
         while let Some(option) = args.get(index) {
-            let (first, second) = (args.get(index + 1), args.get(index + 2));
+            let first = args.get(index + 1);
+            let second = args.get(index + 2);
             if option.eq_ignore_ascii_case(b"AUTH")
                 && let (Some(user), Some(password)) = (first, second)
             {
@@ -117,7 +118,7 @@ impl<'a> Options<'a> {
                 index += 2;
             } else {
                 let shown = String::from_utf8_lossy(option);
-                return Err(format!("ERR Syntax error in HELLO option '{shown}'"));
+                return Err(Failure::Error(format!("ERR Syntax error in HELLO option '{shown}'")));
             }
         }
         Ok(options)

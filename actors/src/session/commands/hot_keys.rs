@@ -111,7 +111,8 @@ fn write_key(worker: &Worker, hot: &HotKeyRate, reply: &mut ReplyWriter<'_>) {
 }
 
 fn start(call: &mut Call<'_>) {
-    let (shared, workers) = (Arc::clone(&call.worker.shared), call.links.workers.clone());
+    let shared = Arc::clone(&call.worker.shared);
+    let workers = call.links.workers.clone();
     let options = options::options(call.args, call.worker.commands.key_space());
     // ORDER: earlier requests are reported first, so they are not recorded.
     call.ask_workers(workers.report_hot_keys(), move |_, reply| {
@@ -162,9 +163,10 @@ fn reset(call: &mut Call<'_>) {
             recording.take_if(|recording| !recording.is_active());
             recording.is_none()
         });
-        match is_reset {
-            true => reply.ok(),
-            false => reply.error("ERR hotkey tracking session in progress, stop tracking first"),
+        if is_reset {
+            reply.ok();
+        } else {
+            reply.error("ERR hotkey tracking session in progress, stop tracking first");
         }
     });
 }
@@ -198,8 +200,10 @@ fn write_report(
     reply: &mut ReplyWriter<'_>,
 ) {
     let as_ms = |ms: u128| u64::try_from(ms).unwrap_or(u64::MAX);
-    let (has_slots, has_sample) = (!options.slots.is_empty(), options.ratio > 1);
-    let (selected, sampled) = (report.selected, report.sampled);
+    let has_slots = !options.slots.is_empty();
+    let has_sample = options.ratio > 1;
+    let selected = report.selected;
+    let sampled = report.sampled;
     let (all_us, all_bytes) = report.totals;
     let total = match (has_slots, has_sample) {
         (false, false) => Cost { server_us: all_us, bytes: all_bytes },

@@ -53,7 +53,9 @@ pub(super) fn run(command: OperatorCommand, call: &mut Call<'_>, reply: &mut Rep
 
 /// Sends the request to all servers and merges their replies.
 pub(super) fn all_servers(call: &mut Call<'_>) {
-    let (servers, format, request) = (call.servers(), call.format, request(call));
+    let servers = call.servers();
+    let format = call.format;
+    let request = request(call);
     let changes_users = matches!(call.command.name(), "acl|setuser" | "acl|deluser" | "acl|load");
     let worker = Rc::clone(call.worker);
     call.defer(OnDisconnect::Finish, async move {
@@ -67,7 +69,9 @@ pub(super) fn all_servers(call: &mut Call<'_>) {
 
 /// MEMORY STATS: the sums of all servers.
 pub(super) fn memory_stats(call: &mut Call<'_>) {
-    let (servers, format, request) = (call.servers(), call.format, request(call));
+    let servers = call.servers();
+    let format = call.format;
+    let request = request(call);
     call.defer(OnDisconnect::Finish, async move {
         match servers.list().await {
             Ok(list) => merged::summed(&servers.ask_all_for_client(&list.all(), &request).await),
@@ -105,7 +109,9 @@ fn replicate(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
         return Rejection::Refused { command, refusal: RefusalReason::OneServer }
             .encode(reply.buffer());
     }
-    let (servers, format, request) = (call.servers(), call.format, request(call));
+    let servers = call.servers();
+    let format = call.format;
+    let request = request(call);
     let new_link = Rc::clone(call.client.new_link.get_or_insert_default());
     call.defer(OnDisconnect::Cancel, async move {
         match ReplicaLink::connect(&servers, &request).await {

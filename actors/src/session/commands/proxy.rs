@@ -213,16 +213,19 @@ impl Explanation {
     /// The servers that can get the request or a part of it, with their roles.
     fn servers<'t>(&self, table: &'t SlotTable) -> Vec<(&'t str, &'static str)> {
         let mut servers = Vec::new();
+        let mut add = |addr: &'t str, role| {
+            if !addr.is_empty() && !servers.contains(&(addr, role)) {
+                servers.push((addr, role));
+            }
+        };
         for slot in &self.slots {
             let assignment = table.assignment(*slot);
-            let replicas = assignment.replica_groups.iter().flatten();
-            let replicas = replicas.filter(|_| self.may_use_replicas && !assignment.is_migrating());
-            let replicas = replicas.map(|addr| (addr.as_str(), "replica"));
-            for server in replicas.chain([(primary(assignment), "primary")]) {
-                if !server.0.is_empty() && !servers.contains(&server) {
-                    servers.push(server);
+            if self.may_use_replicas && !assignment.is_migrating() {
+                for replica in assignment.replica_groups.iter().flatten() {
+                    add(replica.as_str(), "replica");
                 }
             }
+            add(primary(assignment), "primary");
         }
         servers
     }

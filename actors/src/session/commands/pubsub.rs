@@ -17,7 +17,8 @@ pub(super) fn subscribe(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>, kind: 
     if topics.borrow().len() + wanted.len() > TOPICS_MAX {
         return reply.error("ERR too many subscriptions; use patterns or several connections");
     }
-    let (topics, format) = (Rc::clone(topics), call.format);
+    let topics = Rc::clone(topics);
+    let format = call.format;
     call.defer(OnDisconnect::Cancel, async move {
         let mut encoded = Vec::new();
         let mut reply = ReplyWriter::new(&mut encoded, format);

@@ -33,18 +33,21 @@ pub(super) fn role(reply: &mut ReplyWriter<'_>) {
 }
 
 pub(super) fn lolwut(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
-    let (own, redis) = (env!("CARGO_PKG_VERSION"), call.worker.shared.redis_version());
+    let own = env!("CARGO_PKG_VERSION");
+    let redis = call.worker.shared.redis_version();
     reply.text(&format!("Keyway ver. {own}, Redis ver. {redis}\n"));
 }
 
 /// COMMAND. The servers describe the commands that the table does not contain.
 pub(super) fn command(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
-    let (worker, protocol) = (Rc::clone(call.worker), reply.protocol());
+    let worker = Rc::clone(call.worker);
+    let protocol = reply.protocol();
     let mut others = OtherCommands::of(&worker.commands, call.args);
     if others.request().is_none() {
         return worker.commands.answer_command(call.args, &others, protocol, reply.buffer());
     }
-    let (servers, mut frame) = (call.servers(), Vec::new());
+    let servers = call.servers();
+    let mut frame = Vec::new();
     resp::encode::request(&mut frame, &call.args.iter().collect::<Vec<_>>());
     call.defer(OnDisconnect::Finish, async move {
         let deadline = Instant::now() + ANSWER_TIMEOUT;
@@ -76,7 +79,9 @@ async fn ask_any(servers: &Servers, request: Bytes) -> Option<Value> {
 
 /// SCRIPT SHOW. EVAL only leaves a script on the server of its keys, so all servers are asked.
 pub(super) fn show_script(call: &mut Call<'_>) {
-    let (servers, format, mut request) = (call.servers(), call.format, Vec::new());
+    let servers = call.servers();
+    let format = call.format;
+    let mut request = Vec::new();
     resp::encode::request(&mut request, &call.args.iter().collect::<Vec<_>>());
     call.defer(OnDisconnect::Finish, async move {
         let failure = match servers.list().await {
@@ -104,7 +109,8 @@ pub(super) fn help(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
 
 /// The client receives the requests of all clients of the proxy from now on.
 pub(super) fn monitor(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
-    let (worker, id) = (call.worker, call.client.record.id);
+    let worker = call.worker;
+    let id = call.client.record.id;
     let session = call.client.replies.reply_to().clone();
     if call.client.record.is_monitor.replace(true) {
         return reply.ok();

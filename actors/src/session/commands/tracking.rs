@@ -13,8 +13,8 @@ use crate::tracking::{NO_SUCH_CLIENT, Selection, TrackingClient, TrackingOptions
 
 const PING: &str = "*1\r\n$4\r\nPING\r\n";
 
-const NOT_TRACKING: &str = "ERR CLIENT CACHING can be called only when the client is in tracking mode \
-                            with OPTIN or OPTOUT mode enabled";
+const NOT_TRACKING: &str = "ERR CLIENT CACHING can be called only when the client is in tracking \
+    mode with OPTIN or OPTOUT mode enabled";
 const NO_OPT_IN: &str =
     "ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.";
 const NO_OPT_OUT: &str =
@@ -45,7 +45,7 @@ pub(super) fn change(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
             return reply.ok();
         }
         Ok(_) => return reply.error(text::SYNTAX),
-        Err(error) => return reply.error(&error),
+        Err(error) => return reply.error(&error.to_string()),
     };
     enable(call, current, options, all);
 }
@@ -58,8 +58,11 @@ fn enable(
     options: TrackingOptions,
     all: TrackingOptions,
 ) {
-    let (worker, record) = (Rc::clone(call.worker), Rc::clone(&call.client.record));
-    let (links, mode, format) = (Rc::clone(call.links), call.client.mode(), call.format);
+    let worker = Rc::clone(call.worker);
+    let record = Rc::clone(&call.client.record);
+    let links = Rc::clone(call.links);
+    let mode = call.client.mode();
+    let format = call.format;
     let me = call.client.replies.reply_to().clone();
     call.defer(OnDisconnect::Cancel, async move {
         let mut encoded = Vec::new();
@@ -96,17 +99,23 @@ fn enable(
                 if is_new {
                     end(&worker, &links, &record);
                 }
-                reply.error(&error);
+                reply.error(&error.to_string());
             }
         }
         encoded
     });
 }
 
+/// Why tracking cannot start on all servers. The text is the reply to the client.
+#[derive(Debug, thiserror::Error)]
+#[error("ERR cannot enable client-side caching on all servers: {reason}")]
+struct ConnectError {
+    reason: String,
+}
+
 /// Waits until every server has answered on a connection of this client.
-async fn connect(servers: &Servers) -> Result<(), String> {
-    let failed =
-        |error: &str| format!("ERR cannot enable client-side caching on all servers: {error}");
+async fn connect(servers: &Servers) -> Result<(), ConnectError> {
+    let failed = |reason: &str| ConnectError { reason: reason.to_owned() };
     let list = servers.list().await.map_err(|failure| failed(&failure.to_string()))?;
     let replies = servers.ask_all_for_client(&list.all(), &PING.into()).await;
     match replies.iter().find_map(|reply| reply.strip_prefix(b"-")) {
@@ -124,7 +133,8 @@ pub(in crate::session) async fn after_invalidations(servers: &Servers) {
 
 /// Replies to PING after all servers, so that the client has received all messages about earlier changes.
 pub(super) fn ping(call: &mut Call<'_>) {
-    let (servers, format) = (call.servers(), call.format);
+    let servers = call.servers();
+    let format = call.format;
     let message: Option<Box<[u8]>> = call.args.get(1).map(Box::from);
     call.defer(OnDisconnect::Finish, async move {
         let mut encoded = Vec::new();

@@ -106,13 +106,15 @@ pub(super) fn exec(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     queue.script_user = queue.runs_script.then(|| call.client.script_user()).flatten();
     let answer = |step: LocalStep| (step.position, answer_step(call, &step), step.runs_first);
     let locals = std::mem::take(&mut queue.locals).into_iter().map(answer).collect();
-    let (servers, format) = (call.servers(), call.format);
+    let servers = call.servers();
+    let format = call.format;
     // CLIENT CACHING within a transaction concerns its requests.
     call.client.is_marked = false;
     if queue.executor(&watched, servers.is_tracking()) != Executor::Tracked {
         call.report_untracked(&queue.keys.names);
     }
-    let (record, codec) = (Rc::clone(&call.client.record), call.worker.value_codec.clone());
+    let record = Rc::clone(&call.client.record);
+    let codec = call.worker.value_codec.clone();
     call.defer(OnDisconnect::Finish, async move {
         let mut encoded = Vec::new();
         let locals = run_first(locals).await;
@@ -373,7 +375,8 @@ async fn begin(
     conn.read().await
 }
 
-/// The same within the time limit. `None`: the server has closed the connection, and the idle ones are closed, too.
+/// Begins the transaction on the server within the time limit. `None`: the server has closed the
+/// connection, and the idle ones are closed, too.
 async fn begun(
     servers: &Servers,
     conn: &mut DedicatedConn,

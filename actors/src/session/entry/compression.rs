@@ -15,7 +15,8 @@ use crate::value_codec::ValueCodec;
 /// Prepares the expansion of the replies to requests of the fast path. Those without a compressed value need none.
 #[inline(never)]
 pub(in crate::session) fn find_compressed(session: &mut SessionActor, batch: &ReplyBatch) {
-    let (worker, window) = (&session.worker, &mut session.window);
+    let worker = &session.worker;
+    let window = &mut session.window;
     if batch.replies.iter().all(|reply| reply.piece == Piece::Whole)
         && !worker.value_codec.as_ref().is_some_and(|codec| codec.may_be_in(&batch.data))
     {
@@ -23,7 +24,8 @@ pub(in crate::session) fn find_compressed(session: &mut SessionActor, batch: &Re
     }
     for reply in &batch.replies {
         let command = window.command_of(reply.ticket).and_then(|id| worker.commands.get(id));
-        if let Some(values) = command.and_then(|it| values_in_reply(it.name().as_bytes())) {
+        if let Some(values) = command.and_then(|command| values_in_reply(command.name().as_bytes()))
+        {
             window.expand(reply.ticket, values);
         }
     }
@@ -58,12 +60,14 @@ fn enter(
     batch: &mut Batch,
 ) -> bool {
     let change = codec.prepare(&Args::new(data.get(frame.clone()).unwrap_or_default(), spans));
-    let (next, queued) = (session.window.next_ticket(), session.client.transaction.requests_len());
+    let next = session.window.next_ticket();
+    let queued = session.client.transaction.requests_len();
     let has_entered = match change.request {
         None => super::enter(session, commands, data, (frame.clone(), frame), spans, batch),
         Some((request, changed_spans)) => {
             // Statistics, permissions and errors are those of the command that the client has sent.
-            let (request, frames, spans) = match data.get(frame).filter(|_| change.is_replaced) {
+            let replaced = if change.is_replaced { data.get(frame) } else { None };
+            let (request, frames, spans) = match replaced {
                 Some(given) => {
                     let frames = (0..given.len(), given.len()..given.len() + request.len());
                     ([given, &request].concat(), frames, spans)
@@ -82,10 +86,12 @@ fn enter(
             has_entered
         }
     };
-    if let Some(values) = change.read.filter(|_| has_entered) {
-        match session.client.transaction.requests_len() > queued {
-            true => session.client.transaction.expand_last(values),
-            false => session.window.expand(next, values),
+    if has_entered && let Some(values) = change.read {
+        let is_queued = session.client.transaction.requests_len() > queued;
+        if is_queued {
+            session.client.transaction.expand_last(values);
+        } else {
+            session.window.expand(next, values);
         }
     }
     has_entered

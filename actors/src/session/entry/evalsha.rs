@@ -36,11 +36,9 @@ impl Stage for ScriptKeeping {
 
     #[inline]
     fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
-        if request
-            .planned
-            .command
-            .is_some_and(|it| it.runs_script() && matches!(it.name(), "eval" | "eval_ro"))
-            && !matches!(request.planned.plan, Plan::Reject(_))
+        if request.planned.command.is_some_and(|command| {
+            command.runs_script() && matches!(command.name(), "eval" | "eval_ro")
+        }) && !matches!(request.planned.plan, Plan::Reject(_))
             && let Some(script) = request.args.get(1)
         {
             session.worker.servers.scripts.note_evaluated(&session.worker.shared.scripts, script);
@@ -59,7 +57,8 @@ pub(in crate::session) fn prepare(
     tag: Tag,
 ) {
     let digest = args.get(1).unwrap_or_default();
-    let (worker, slot) = (&session.worker, evalsha.slot);
+    let worker = &session.worker;
+    let slot = evalsha.slot;
     let owner = worker.servers.slot_owners.of(slot);
     let conn_index = session.client.mode().conn_index(evalsha.reply.class());
     let script =

@@ -40,7 +40,8 @@ impl Stage for Statistics {
         if let Some(reason) = request.unready {
             note_unready(session, planned, reason, args);
         }
-        let (worker, client) = (&session.worker, &session.client);
+        let worker = &session.worker;
+        let client = &session.client;
         worker.counters.count_calls(planned.command, 1);
         if worker.shared.monitors.is_any()
             && client.is_allowed()
@@ -149,7 +150,8 @@ fn record(session: &mut SessionActor, request: &Request<'_>) {
 #[inline]
 fn execute(session: &mut SessionActor, request: &mut Request<'_>) {
     let Request { ticket, tag, ref sent, ref args, ref mut planned, ref mut batch, .. } = *request;
-    let (start, len) = (as_u32(sent.start), as_u32(sent.len()));
+    let start = as_u32(sent.start);
+    let len = as_u32(sent.len());
     let reply = session.reply_sizes.expected(tag.may_be_large);
     let needs_primary = needs_primary(session, planned, args);
     let is_script = planned.command.is_some_and(Command::runs_script);

@@ -32,11 +32,14 @@ pub(in crate::session) fn enter(
     batch: &mut Batch,
     position: usize,
 ) -> usize {
-    match super::may_skip_stages(session) {
-        false => position,
-        true if session.client.is_acl_user() => enter_for_acl_user(session, batch, position),
-        true if session.worker.value_codec.is_some() => enter_compressing(session, batch, position),
-        true => enter_filtered(session, batch, position, &ProxyUser::<false>),
+    if !super::may_skip_stages(session) {
+        position
+    } else if session.client.is_acl_user() {
+        enter_for_acl_user(session, batch, position)
+    } else if session.worker.value_codec.is_some() {
+        enter_compressing(session, batch, position)
+    } else {
+        enter_filtered(session, batch, position, &ProxyUser::<false>)
     }
 }
 
@@ -48,9 +51,15 @@ fn enter_compressing(session: &mut SessionActor, batch: &mut Batch, position: us
 #[inline(never)]
 fn enter_for_acl_user(session: &mut SessionActor, batch: &mut Batch, position: usize) -> usize {
     let record = &session.client.record;
-    let Some(login) = record.login().filter(|_| !record.is_revoked.get()) else { return position };
+    let Some(login) = record.login() else { return position };
+    if record.is_revoked.get() {
+        return position;
+    }
     // A verdict of the servers belongs to the next request.
-    let grants = login.grants().filter(|_| session.client.check.is_none());
+    if session.client.check.is_some() {
+        return position;
+    }
+    let grants = login.grants();
     let Some((grants, account)) = grants.as_deref().zip(login.account()) else { return position };
     enter_filtered(session, batch, position, &AclUser { grants, account })
 }
@@ -82,12 +91,16 @@ fn enter_series(
     spans: &mut Vec<Span>,
     filter: &impl Filter,
 ) -> Option<usize> {
-    let (data, requests) = (&batch.data[..], &mut batch.requests);
+    let data = &batch.data[..];
+    let requests = &mut batch.requests;
     let mut rest = data.get(position..)?;
     let known = worker.forwarded.candidate(rest)?;
     // Requests that are forwarded do not change it.
     let output = session.output_bytes();
-    let command = worker.commands.get(known.command).filter(|_| session.may_enter_with(output))?;
+    let command = worker.commands.get(known.command)?;
+    if !session.may_enter_with(output) {
+        return None;
+    }
     let needed = filter.needs(worker, command, known.beginning.args())?;
     let mut len = session.input.framer.next_like(&known.beginning, rest, spans)?;
     if len < rest.len() && requests.is_empty() {
@@ -98,10 +111,12 @@ fn enter_series(
     let access = session.client.access(command.access(), worker.clock.now_ms());
     let reply = session.reply_sizes.expected(tag.may_be_large);
     let placement = worker.servers.placement.borrow();
-    let (slots, mut count) = (placement.of(session.client.record.database.get()), 0_u32);
+    let slots = placement.of(session.client.record.database.get());
+    let mut count = 0_u32;
     let orders_reads = worker.servers.is_cluster && worker.settings.config.uses_cluster_replicas();
     loop {
-        let (start, bytes) = (as_u32(position), as_u32(len));
+        let start = as_u32(position);
+        let bytes = as_u32(len);
         let args = Args::new(rest, spans);
         let key = args.get(known.key).unwrap_or_default();
         let slot = slots.slot_of(key);

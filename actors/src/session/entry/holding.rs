@@ -189,7 +189,8 @@ pub(in crate::session) fn learn_before(
     };
     let name: Box<[u8]> = name.into();
     let servers = Servers::new(&session.worker, &session.links.router, session.client.mode());
-    let (commands, worker) = (Arc::clone(commands), Rc::clone(&session.worker));
+    let commands = Arc::clone(commands);
+    let worker = Rc::clone(&session.worker);
     hold_until(session, async move {
         // A command of the table can be planned without an answer.
         let is_needed = commands.lookup_full(&name).is_none();
@@ -229,13 +230,15 @@ async fn ask_for_description(
     let request = Bytes::from(request);
     let mut questions = JoinSet::new();
     for server in servers.worker().servers.with_slots.borrow().iter().cloned() {
-        let (servers, request) = (servers.clone(), request.clone());
+        let servers = servers.clone();
+        let request = request.clone();
         questions.spawn_local(async move { (servers.ask(&server, &request).await, server) });
     }
     if questions.is_empty() {
         return None;
     }
-    let (begun, mut replies) = (Instant::now(), Vec::new());
+    let begun = Instant::now();
+    let mut replies = Vec::new();
     let mut limit = if is_needed { servers.reply_timeout() } else { ANSWER_TIMEOUT };
     while let Ok(Some(Ok((reply, server)))) = timeout_at(begun + limit, questions.join_next()).await
     {
@@ -249,7 +252,8 @@ async fn ask_for_description(
 
 /// What the first server that knows a command has returned for it.
 fn description(replies: Option<&[(Bytes, BackendAddr)]>, name: &[u8], log: &Logger) -> Description {
-    let (mut found, mut without) = (None, None);
+    let mut found = None;
+    let mut without = None;
     let mut is_unavailable = replies.is_none();
     for (reply, server) in replies.unwrap_or_default() {
         is_unavailable |= !reply.starts_with(b"-")
@@ -261,9 +265,12 @@ fn description(replies: Option<&[(Bytes, BackendAddr)]>, name: &[u8], log: &Logg
             _ => without = Some(server),
         }
     }
-    if let Some(server) = without.filter(|_| found.is_some()) {
+    if found.is_some()
+        && let Some(server) = without
+    {
         // Once per command, because it is known from now on.
-        warn!(log, "backends have different versions or modules: a command only works for some keys";
+        warn!(log, "backends have different versions or modules: a command only works for some \
+            keys";
             "command" => %name.escape_ascii(), "missing_on" => %server);
     }
     match (found, without) {

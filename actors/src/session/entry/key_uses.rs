@@ -39,7 +39,9 @@ fn name_of(worker: &Worker, command: &Command, args: &Args<'_>) -> ScriptName {
 /// `None` if the call need not wait.
 #[inline(never)]
 fn hold_script(session: &mut SessionActor, request: &Request<'_>, command: &Command) -> Option<()> {
-    let (worker, args, plan) = (&session.worker, &request.args, &request.planned.plan);
+    let worker = &session.worker;
+    let args = &request.args;
+    let plan = &request.planned.plan;
     let is_valid = !matches!(plan, Plan::Reject(rejection) if *rejection != Rejection::CrossSlot);
     // A call that has waited passes this stage again.
     if session.stages.observed_script == Some(request.ticket)
@@ -149,9 +151,10 @@ impl Stage for KeyRecording {
 
 #[inline(never)]
 fn record(session: &mut SessionActor, request: &Request<'_>) {
-    let (worker, Request { planned, args, commands, .. }) = (&session.worker, request);
-    if let Some(command) =
-        planned.command.filter(|_| session.stages.observed_script.take() == Some(request.ticket))
+    let worker = &session.worker;
+    let Request { planned, args, commands, .. } = request;
+    if let Some(command) = planned.command
+        && session.stages.observed_script.take() == Some(request.ticket)
     {
         worker
             .key_uses()

@@ -154,7 +154,8 @@ fn check_login(session: &mut SessionActor, given: Option<(&[u8], &[u8])>) -> boo
 
 fn check_request(session: &mut SessionActor, planned: &Planned<'_>, args: &Args<'_>) -> bool {
     let record = &session.client.record;
-    let Some(login) = record.login().filter(|_| !record.is_revoked.get()) else {
+    let valid_login = if record.is_revoked.get() { None } else { record.login() };
+    let Some(login) = valid_login else {
         let is_unchecked = record.login().is_some_and(|login| login.is_unchecked());
         let denial =
             Denial::unlogged(if is_unchecked { text::ACL_UNCHECKED } else { text::ACL_REVOKED });
@@ -224,7 +225,8 @@ fn ask_servers(
         for_each_queued(session, |args, selected| dry_runs.push(dry_run(args, selected)));
         DryRun::join(&mut dry_runs);
     }
-    let (worker, links) = (Rc::clone(&session.worker), Rc::clone(&session.links));
+    let worker = Rc::clone(&session.worker);
+    let links = Rc::clone(&session.links);
     let command = planned.command.map(Command::id);
     hold(session, async move {
         // Another process has handed over the client, or its certificate has named the user.
@@ -288,7 +290,9 @@ fn refuse(session: &mut SessionActor, request: &Request<'_>) {
         return;
     };
     auditing::note_denied(session, request, &denial.error);
-    let (client, worker, planned) = (&mut session.client, &session.worker, &request.planned);
+    let client = &mut session.client;
+    let worker = &session.worker;
+    let planned = &request.planned;
     let now_ms = worker.clock.now_ms();
     worker.counters.count_rejected(RejectReason::NoPermission, planned.command.map(Command::id));
     if let Some(login) = client.record.login() {

@@ -93,7 +93,7 @@ fn plan_again<'t>(
     }
     let merges = session.worker.settings.config.cross_slot == CrossSlot::Merge;
     let is_merged = merges && commands.can_merge(&planned, args);
-    let reason = Reason::of(&planned.plan).filter(|_| !is_merged);
+    let reason = if is_merged { None } else { Reason::of(&planned.plan) };
     if !session.worker.servers.has_one_server.get() {
         return Some((if merges { commands.plan_merged(planned, args) } else { planned }, None));
     }
@@ -115,7 +115,8 @@ pub(in crate::session) fn note_unready(
     reason: Reason,
     args: &Args<'_>,
 ) {
-    let (worker, client) = (&session.worker, &session.client);
+    let worker = &session.worker;
+    let client = &session.client;
     if client.is_allowed() {
         worker.note_unready(planned.command, reason, args);
     }

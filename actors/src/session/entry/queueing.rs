@@ -146,7 +146,8 @@ pub(in crate::session) fn record_exec(
     args: &Args<'_>,
     exec: &Command,
 ) {
-    let (window, commands) = (&mut session.window, &session.worker.commands);
+    let window = &mut session.window;
+    let commands = &session.worker.commands;
     let recorded = session.client.transaction.only_request().and_then(|request| {
         session.worker.with_args(request, |args| {
             let command = commands.plan(args).command?;

@@ -43,7 +43,8 @@ pub(super) fn refuse_foreign_protocol(session: &mut SessionActor, first: &[u8]) 
     let reason = match first {
         _ if net::tls::is_handshake(first) => "it uses TLS, which only `tls_listen` accepts",
         _ if net::proxy_header::is_header(first) => {
-            "it has sent a header of the PROXY protocol, but its address is not in `proxy_protocol_from`"
+            "it has sent a header of the PROXY protocol, but its address is not in \
+             `proxy_protocol_from`"
         }
         _ => return false,
     };
@@ -76,7 +77,8 @@ impl Stage for PasswordRefusal {
         if Self::may_skip(session) {
             return Outcome::Continue;
         }
-        let (planned, rules) = (&request.planned, DialectRules::of(request.commands.dialect()));
+        let planned = &request.planned;
+        let rules = DialectRules::of(request.commands.dialect());
         if !authentication::is_required(planned, rules) {
             return Outcome::Continue;
         }
@@ -84,9 +86,12 @@ impl Stage for PasswordRefusal {
             .worker
             .counters
             .count_rejected(RejectReason::NoPassword, planned.command.map(Command::id));
-        session.reply(request.ticket, |reply| match is_exec(&planned.plan) {
-            true => reply.error(&[text::EXEC_REFUSED, text::NO_AUTH].concat()),
-            false => reply.error(text::NO_AUTH),
+        session.reply(request.ticket, |reply| {
+            if is_exec(&planned.plan) {
+                reply.error(&[text::EXEC_REFUSED, text::NO_AUTH].concat());
+            } else {
+                reply.error(text::NO_AUTH);
+            }
         });
         if rules.unauthenticated == Unauthenticated::Closed {
             session.drain(CloseReason::AfterReply);
@@ -150,8 +155,8 @@ fn refuse_for_import(session: &mut SessionActor, request: &Request<'_>) -> Outco
         // The sequence of a replica would be incomplete, too.
         _ => (
             commands.effect(args).is_write(),
-            planned.command.is_none_or(|it| {
-                it.is_readonly() || it.runs_script() || it.name().ends_with("sync")
+            planned.command.is_none_or(|command| {
+                command.is_readonly() || command.runs_script() || command.name().ends_with("sync")
             }),
         ),
     };

@@ -117,7 +117,8 @@ fn take_other_requests(session: &mut SessionActor, batch: &mut Batch, mut positi
         return;
     }
     session.out.acquire(&mut session.worker.io.out_pool.borrow_mut());
-    let (data, commands) = (batch.data.clone(), Arc::clone(&session.worker.commands));
+    let data = batch.data.clone();
+    let commands = Arc::clone(&session.worker.commands);
     while let Some(rest) = data.get(position..).filter(|rest| !rest.is_empty()) {
         if !session.may_enter() {
             break;
@@ -134,7 +135,8 @@ fn take_other_requests(session: &mut SessionActor, batch: &mut Batch, mut positi
             Ok(Framed::Inline { len, encoded }) => {
                 session.route(batch);
                 let encoded = Bytes::from(encoded);
-                let (mut own, frame) = (Batch::new(&encoded), 0..encoded.len());
+                let mut own = Batch::new(&encoded);
+                let frame = 0..encoded.len();
                 let is_entered = session.enter_stored(&commands, &encoded, frame, &spans, &mut own);
                 send(session, own);
                 is_entered.then_some(len)
@@ -167,7 +169,8 @@ fn take_other_requests(session: &mut SessionActor, batch: &mut Batch, mut positi
 fn send(session: &mut SessionActor, Batch { data, requests }: Batch) {
     session.window.recorder().copy_pending(&data);
     if !requests.is_empty() {
-        let (reply_to, mode) = (session.client.replies.reply_to().clone(), session.client.mode());
+        let reply_to = session.client.replies.reply_to().clone();
+        let mode = session.client.mode();
         session.worker.io.batches.send(RouteBatch { reply_to, mode, data, requests });
     }
 }

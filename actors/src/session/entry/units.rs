@@ -42,7 +42,8 @@ pub(super) struct UnitPlan {
 /// Decides whether a request is an EXEC that is sent as a unit, and whether that must wait for earlier replies.
 #[inline(never)]
 pub(super) fn plan(session: &mut SessionActor, request: &Request<'_>) -> Option<(UnitPlan, bool)> {
-    let (client, worker) = (&session.client, &session.worker);
+    let client = &session.client;
+    let worker = &session.worker;
     if !is_exec(&request.planned.plan) || client.is_muted() || !client.is_allowed() {
         return None;
     }
@@ -59,7 +60,8 @@ pub(super) fn plan(session: &mut SessionActor, request: &Request<'_>) -> Option<
     if (slots.is_some() && !worker.servers.has_one_server.get()) || !accepts_units(worker, slot) {
         return None;
     }
-    let (queued_bytes, may_be_large) = (as_u32(queue.requests.len()), queue.may_have_large_reply());
+    let queued_bytes = as_u32(queue.requests.len());
+    let may_be_large = queue.may_have_large_reply();
     // ORDER: a client may store data in one transaction, and announce it in the next.
     let owner = |slot| worker.servers.slot_owners.of(slot);
     let may_overtake = session
@@ -126,7 +128,7 @@ pub(in crate::session) fn take_reply(session: &mut SessionActor, batch: &mut Rep
     // Only the migrator sends a unit together with other requests.
     let is_alone = batch.replies.len() == 1 && reply.piece == Piece::Whole;
     let is_refused =
-        batch.data.strip_prefix(DISCARDED).is_some_and(|it| it.starts_with(b"READONLY "));
+        batch.data.strip_prefix(DISCARDED).is_some_and(|reason| reason.starts_with(b"READONLY "));
     // ORDER: it must not run after a later request.
     let is_last = sent.ticket.number().wrapping_add(1) == session.window.next_ticket().number();
     if is_alone && is_refused && is_last {

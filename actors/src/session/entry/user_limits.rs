@@ -23,7 +23,8 @@ impl Stage for RateLimit {
 
 #[inline(never)]
 fn wait_for_credit(session: &mut SessionActor) -> bool {
-    let (login, clock) = (session.client.record.login(), &session.worker.clock);
+    let login = session.client.record.login();
+    let clock = &session.worker.clock;
     let account = login.as_ref().and_then(|login| login.account());
     let Some(account) = account.filter(|account| !account.has_credit(clock.now_us())) else {
         return false;

@@ -15,7 +15,7 @@ const MARK_BYTES: usize = 40;
 /// A longer line is not one that announces a snapshot.
 const LINE_BYTES_MAX: usize = 512;
 
-/// See the module.
+/// How far the transfer of the snapshot to a replica has come.
 #[derive(Debug)]
 pub(super) enum Transfer {
     /// Before the snapshot: the line that has begun.

@@ -61,8 +61,8 @@ impl Elements {
     /// Removes the strings that `other` has.
     pub(super) fn remove_all(&mut self, other: &Self) {
         let other: HashSet<&[u8]> = other.strings().collect();
-        *self =
-            Self::of_strings(&self.strings().filter(|it| !other.contains(it)).collect::<Vec<_>>());
+        let remaining: Vec<_> = self.strings().filter(|string| !other.contains(string)).collect();
+        *self = Self::of_strings(&remaining);
     }
 
     /// Removes the keys of slots that their server does not serve.

@@ -14,7 +14,8 @@ use crate::message::client_error::RequestFailure;
 use crate::servers::{Conversation, ServerList, Servers};
 use crate::session::commands::{Call, OnDisconnect};
 
-const SLOTS_CHANGE: &str = "TRYAGAIN slots keep changing their servers, and only some servers have executed the command: repeat it";
+const SLOTS_CHANGE: &str = "TRYAGAIN slots keep changing their servers, and only some servers \
+    have executed the command: repeat it";
 
 pub(super) fn load(call: &mut Call<'_>) {
     let code = call.args.get(call.args.len() - 1).unwrap_or_default();
@@ -42,9 +43,11 @@ pub(super) fn flush(call: &mut Call<'_>) {
 
 /// Sends the request to the first server, and if it succeeds, `others` to all other ones.
 fn change(call: &mut Call<'_>, others: Bytes, is_harmless: fn(&[u8]) -> bool) {
-    let (servers, request) = (call.servers(), call.request());
+    let servers = call.servers();
+    let request = call.request();
     call.merge(OnDisconnect::Finish, async move {
-        let (mut decided, mut merged) = (None, Ok(Vec::new()));
+        let mut decided = None;
+        let mut merged = Ok(Vec::new());
         for _ in 0..PASSES_MAX {
             let list = list(&servers).await?;
             merged =
@@ -89,7 +92,8 @@ async fn send_change(
 
 /// The state of a server that runs a function or a script, or of the first one if there is none.
 pub(super) fn stats(call: &mut Call<'_>) {
-    let (servers, requests) = (call.servers(), call.request());
+    let servers = call.servers();
+    let requests = call.request();
     let protocol = call.client.mode().protocol;
     call.merge(OnDisconnect::Finish, async move {
         let limit = Some(servers.reply_timeout());

@@ -92,15 +92,20 @@ async fn count(servers: &Servers) -> Result<u64, Failure> {
             let path = before.layout.of(*slot).iter().chain(after.layout.of(*slot).iter());
             let mut path: Vec<&BackendAddr> = path.collect();
             path.dedup();
-            matches!(path[..], [source, target] if first.contains(source) && second.contains(target))
+            matches!(
+                path[..],
+                [source, target] if first.contains(source) && second.contains(target)
+            )
         };
         if let Some(sizes) = sizes
             && (changed.is_empty() || (pass >= EXACT_PASSES && changed.iter().all(is_counted)))
         {
             return Ok(sizes.iter().flatten().sum());
         }
-        losers =
-            changed.iter().filter_map(|it| before.layout.of(*it).iter().next().cloned()).collect();
+        losers = changed
+            .iter()
+            .filter_map(|slot| before.layout.of(*slot).iter().next().cloned())
+            .collect();
         losers.dedup();
         before = after;
     }
@@ -118,9 +123,11 @@ async fn sizes(servers: &Servers, of: &[BackendAddr]) -> Result<Vec<u64>, Failur
 }
 
 pub(super) fn keys(call: &mut Call<'_>) {
-    let (servers, request) = (call.servers(), call.request());
+    let servers = call.servers();
+    let request = call.request();
     call.merge(OnDisconnect::Finish, async move {
-        let (mut keys, mut missed) = (Elements::default(), Missed::default());
+        let mut keys = Elements::default();
+        let mut missed = Missed::default();
         let mut before = survey(&servers).await?;
         for pass in 0..KEY_PASSES_MAX {
             let found = keys_of(&servers, &before, &request).await;
@@ -162,9 +169,11 @@ async fn keys_of(
 }
 
 pub(super) fn flush(call: &mut Call<'_>) {
-    let (servers, request) = (call.servers(), call.request());
+    let servers = call.servers();
+    let request = call.request();
     call.merge(OnDisconnect::Finish, async move {
-        let (mut before, mut missed) = (survey(&servers).await?, Missed::default());
+        let mut before = survey(&servers).await?;
+        let mut missed = Missed::default();
         for _ in 0..KEY_PASSES_MAX {
             // ORDER: a key that migrates after this is deleted on its source, any other one on its target.
             let mut replies = servers.ask_all(&before.sources, &request).await;
@@ -177,7 +186,9 @@ pub(super) fn flush(call: &mut Call<'_>) {
                 Err(_) if is_executed => return Err(Failure::Text(KEEPS_CHANGING)),
                 result => result?,
             };
-            if let Some(reply) = reply.filter(|_| missed.is_complete_after(&before, &after)) {
+            if let Some(reply) = reply
+                && missed.is_complete_after(&before, &after)
+            {
                 return Ok(reply);
             }
             before = after;
@@ -190,7 +201,8 @@ pub(super) fn swap_db(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     if !call.worker.servers.has_one_server.get() {
         return reply.error(SEVERAL_SERVERS);
     }
-    let (servers, request) = (call.servers(), call.request());
+    let servers = call.servers();
+    let request = call.request();
     call.merge(OnDisconnect::Finish, async move { swap(&servers, &request).await });
 }
 

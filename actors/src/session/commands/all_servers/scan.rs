@@ -26,8 +26,8 @@ const SERVERS_PER_CALL_MAX: usize = 16;
 /// The default of COUNT.
 const COUNT: usize = 10;
 
-const CURSOR_TOO_LARGE: &str = "ERR the cursor of the server is too large for SCAN through a proxy, \
-                                or there are too many servers";
+const CURSOR_TOO_LARGE: &str = "ERR the cursor of the server is too large for SCAN through a \
+    proxy, or there are too many servers";
 
 /// The request of a client.
 pub(super) struct Scan {

@@ -15,7 +15,8 @@ use crate::servers::Conversation;
 use crate::session::commands::{Call, OnDisconnect};
 
 pub(super) fn load(call: &mut Call<'_>) {
-    let (servers, request) = (call.servers(), call.request());
+    let servers = call.servers();
+    let request = call.request();
     let shared = Arc::clone(&call.worker.shared);
     let script: Box<[u8]> = call.args.get(2).unwrap_or_default().into();
     call.merge(OnDisconnect::Finish, async move {
@@ -32,7 +33,8 @@ pub(super) fn load(call: &mut Call<'_>) {
 
 /// A script exists if all servers have it.
 pub(super) fn exists(call: &mut Call<'_>) {
-    let (servers, request) = (call.servers(), call.request());
+    let servers = call.servers();
+    let request = call.request();
     let count = call.args.len().saturating_sub(2);
     call.merge(OnDisconnect::Finish, async move {
         let replies = repeated(&servers, async |list| {
@@ -55,7 +57,8 @@ pub(super) fn exists(call: &mut Call<'_>) {
 }
 
 pub(super) fn flush(call: &mut Call<'_>) {
-    let (servers, request) = (call.servers(), call.request());
+    let servers = call.servers();
+    let request = call.request();
     let shared = Arc::clone(&call.worker.shared);
     call.merge(OnDisconnect::Finish, async move {
         let all = list(&servers).await?.all();
@@ -68,7 +71,8 @@ pub(super) fn flush(call: &mut Call<'_>) {
 }
 
 pub(super) fn kill(call: &mut Call<'_>) {
-    let (servers, requests) = (call.servers(), call.request());
+    let servers = call.servers();
+    let requests = call.request();
     call.merge(OnDisconnect::Finish, async move {
         // It never waits for held slots: the script may be the reason why a primary is silent.
         let all = servers.worker().servers.with_slots.borrow().clone();

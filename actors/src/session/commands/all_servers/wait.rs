@@ -74,10 +74,13 @@ pub(super) fn wait(call: &mut Call<'_>) {
     call.merge(OnDisconnect::Cancel, async move {
         tokio::select! {
             merged = waiter.reply(goal) => merged,
-            how = blocked.unblocked() => match how == Unblock::Error {
-                true => Err(Failure::Text(UNBLOCKED)),
-                false => waiter.reply(goal.at_once()).await,
-            },
+            how = blocked.unblocked() => {
+                if how == Unblock::Error {
+                    Err(Failure::Text(UNBLOCKED))
+                } else {
+                    waiter.reply(goal.at_once()).await
+                }
+            }
         }
     });
 }
@@ -92,7 +95,8 @@ struct Waiter {
 impl Waiter {
     /// The counts, unless they may lack a write of the client. That is reported once.
     async fn reply(&self, goal: Goal) -> Merged {
-        let (counts, since) = (count(&self.servers, goal).await?, &self.record.unconfirmed_since);
+        let counts = count(&self.servers, goal).await?;
+        let since = &self.record.unconfirmed_since;
         let has_failed = since.get().is_some_and(|mark| mark != self.shared.primary_losses.mark());
         // Durable writes survive that.
         if has_failed && !self.shared.in_sync.is_on() {
@@ -154,7 +158,8 @@ impl Goal {
     ) -> Result<Counts, Failure> {
         let remaining = self.deadline.map(|end| end.saturating_duration_since(Instant::now()));
         let limit_ms = remaining.map_or(0, |remaining| remaining.as_millis() + 1).to_string();
-        let (replicas, limit_ms) = (self.replicas.to_string(), limit_ms.as_bytes());
+        let replicas = self.replicas.to_string();
+        let limit_ms = limit_ms.as_bytes();
         let request = match self.local.map(|local| local.to_string()) {
             Some(local) => encoded(&[b"WAITAOF", local.as_bytes(), replicas.as_bytes(), limit_ms]),
             None => encoded(&[b"WAIT", replicas.as_bytes(), limit_ms]),
@@ -176,7 +181,8 @@ async fn talk(
     requests: &[Bytes],
     limit: Option<Duration>,
 ) -> Result<Value, Failure> {
-    let (requests_len, requests) = (requests.len(), requests.concat().into());
+    let requests_len = requests.len();
+    let requests = requests.concat().into();
     let conversation = Conversation { requests, requests_len, limit, protocol: Protocol::Resp2 };
     let reply = servers.ask_apart(std::slice::from_ref(server), &conversation).await.pop();
     decoded(reply.unwrap_or(Err(RequestFailure::NoReply)).map_err(Failure::Proxy)?)

@@ -39,7 +39,7 @@ struct RelativeId {
     last: Option<Box<[u8]>>,
 }
 
-/// See the module.
+/// A blocking command with its own copy of the arguments, so that it can be repeated.
 pub(super) struct Request {
     args: Vec<Box<[u8]>>,
     pub(super) keys: RequestKeys,
@@ -56,7 +56,8 @@ pub(super) struct Request {
 
 impl Request {
     pub(super) fn new(call: &Call<'_>) -> Self {
-        let (commands, name) = (&call.worker.commands, call.command.name());
+        let commands = &call.worker.commands;
+        let name = call.command.name();
         let args: Vec<Box<[u8]>> = call.args.iter().map(Box::from).collect();
         let keys = commands.request_keys(call.args);
         let has_fractions = call.worker.shared.is_redis_at_least(FRACTIONS_SINCE);
@@ -145,7 +146,8 @@ impl Request {
         let remaining = match (remaining, limit_max) {
             (Some(remaining), Some(max)) => Some(remaining.min(max)),
             (None, Some(max)) if self.has_valid_limit => Some(max),
-            (remaining, _) => remaining.filter(|_| is_repeated),
+            (remaining, _) if is_repeated => remaining,
+            _ => None,
         };
         let remaining = remaining.map(|remaining| self.unit.format(remaining));
         let mut words: SmallVec<[&[u8]; 8]> = self.args.iter().map(|arg| &**arg).collect();
@@ -183,7 +185,8 @@ impl Unit {
 
 /// The index of the time limit of XREAD or XREADGROUP. Groups, consumers and streams can have the name `block`.
 fn block_index(args: &[Box<[u8]>]) -> usize {
-    let (mut index, mut found) = (1, 0);
+    let mut index = 1;
+    let mut found = 0;
     while let Some(word) = args.get(index) {
         index += match &word.to_ascii_lowercase()[..] {
             b"streams" => break,

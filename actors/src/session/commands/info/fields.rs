@@ -35,7 +35,7 @@ pub(super) enum Source {
     Status,
     /// The quotient of two sums.
     Ratio(&'static str, &'static str),
-    /// The same in percent.
+    /// The quotient of two sums, in percent.
     Percent(&'static str, &'static str),
     /// The sum of another field, in a unit for people.
     Human(&'static str),

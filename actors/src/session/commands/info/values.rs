@@ -13,7 +13,7 @@ use crate::queries::server_info::{Rates, ServerInfo, ServersAnswer};
 use crate::stats::usage::Usage;
 use crate::worker::{Shared, WorkerCounters};
 
-/// See the module.
+/// What the values of the fields of INFO are computed from.
 pub(super) struct Values<'a> {
     pub(super) shared: &'a Shared,
     /// The number of primaries.
@@ -133,7 +133,8 @@ pub(super) fn human(bytes: i64) -> String {
     if bytes < 1024 {
         return format!("{bytes}B");
     }
-    let (mut value, mut unit) = (bytes as f64, "B");
+    let mut value = bytes as f64;
+    let mut unit = "B";
     for larger in ["K", "M", "G", "T", "P"] {
         if value < 1024.0 {
             break;

@@ -70,7 +70,8 @@ fn add_dense(union: &mut [u8], registers: &[u8]) -> Option<()> {
 }
 
 fn add_sparse(union: &mut [u8], registers: &[u8]) -> Option<()> {
-    let (mut at, mut codes) = (0, registers.iter());
+    let mut at = 0;
+    let mut codes = registers.iter();
     while let Some(code) = codes.next() {
         let (value, count) = match code >> 6 {
             0 => (0, usize::from(code & 63) + 1),
@@ -109,7 +110,8 @@ fn sigma(mut x: f64) -> f64 {
     if x >= 1.0 {
         return f64::INFINITY;
     }
-    let (mut factor, mut sum) = (1.0, x);
+    let mut factor = 1.0;
+    let mut sum = x;
     loop {
         x *= x;
         let last = sum;
@@ -125,7 +127,8 @@ fn tau(mut x: f64) -> f64 {
     if x <= 0.0 || x >= 1.0 {
         return 0.0;
     }
-    let (mut factor, mut sum) = (1.0, 1.0 - x);
+    let mut factor = 1.0;
+    let mut sum = 1.0 - x;
     loop {
         x = x.sqrt();
         let last = sum;

@@ -13,7 +13,9 @@ use crate::users::acl_log::AclEntry;
 const COUNT_DEFAULT: usize = 10;
 
 pub(super) fn log(call: &mut Call<'_>) {
-    let (servers, format, request) = (call.servers(), call.format, request(call));
+    let servers = call.servers();
+    let format = call.format;
+    let request = request(call);
     let count = call.args.get(2).and_then(parse_integer);
     let count = count.map_or(COUNT_DEFAULT, |count| usize::try_from(count).unwrap_or(0));
     let worker = Rc::clone(call.worker);
@@ -41,7 +43,8 @@ pub(super) fn log(call: &mut Call<'_>) {
 }
 
 fn write_entry(entry: &AclEntry, now_ms: u64, reply: &mut ReplyWriter<'_>) {
-    let (event, age_ms) = (&entry.event, now_ms.saturating_sub(entry.last_ms));
+    let event = &entry.event;
+    let age_ms = now_ms.saturating_sub(entry.last_ms);
     reply.map(7);
     reply.bulk(b"count");
     reply.unsigned(entry.count);

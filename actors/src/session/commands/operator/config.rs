@@ -26,8 +26,11 @@ const PASSWORD_FROZEN: &str =
     "ERR requirepass cannot change while a new process replaces the proxy; try again";
 
 pub(super) fn get(call: &mut Call<'_>) {
-    let (servers, format, request) = (call.servers(), call.format, request(call));
-    let (shared, hides_secrets) = (Arc::clone(&call.worker.shared), call.client.is_acl_user());
+    let servers = call.servers();
+    let format = call.format;
+    let request = request(call);
+    let shared = Arc::clone(&call.worker.shared);
+    let hides_secrets = call.client.is_acl_user();
     call.defer(OnDisconnect::Finish, async move {
         let reply = ask(&servers, &request, format).await;
         with_own_values(&reply, &shared, hides_secrets, format).unwrap_or_else(|| reply.to_vec())
@@ -49,7 +52,8 @@ fn with_own_values(
         }
         _ => return None,
     };
-    let (password, own) = (shared.users.password(), shared.thresholds.parameters());
+    let password = shared.users.password();
+    let own = shared.thresholds.parameters();
     let mut encoded = Vec::with_capacity(reply.len());
     let mut writer = ReplyWriter::new(&mut encoded, format);
     writer.map(pairs.len());
@@ -76,8 +80,11 @@ pub(super) fn set(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     let words = call.args.iter().take(2).chain(values.iter().map(|value| &**value));
     let mut request = Vec::new();
     resp::encode::request(&mut request, &words.collect::<Vec<_>>());
-    let (servers, format, request) = (call.servers(), call.format, Bytes::from(request));
-    let (shared, workers) = (Arc::clone(&call.worker.shared), call.links.workers.clone());
+    let servers = call.servers();
+    let format = call.format;
+    let request = Bytes::from(request);
+    let shared = Arc::clone(&call.worker.shared);
+    let workers = call.links.workers.clone();
     call.defer(OnDisconnect::Finish, async move {
         let reply = ask(&servers, &request, format).await;
         if reply.starts_with(b"+") {
@@ -95,7 +102,8 @@ pub(super) fn set(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
 
 /// Applies `requirepass`. Returns the names and values of the other parameters, which are for the servers.
 fn set_password(call: &Call<'_>) -> Result<Vec<Box<[u8]>>, &'static str> {
-    let (args, worker) = (call.args, call.worker);
+    let args = call.args;
+    let worker = call.worker;
     let mut others = Vec::new();
     for index in (2..args.len()).step_by(2) {
         let (name, value) = args.get(index).zip(args.get(index + 1)).ok_or(text::SYNTAX)?;
@@ -122,9 +130,11 @@ fn set_password(call: &Call<'_>) -> Result<Vec<Box<[u8]>>, &'static str> {
     Ok(others)
 }
 
-/// Also resets the statistics of commands and errors in the INFO of the proxy.
+/// CONFIG RESETSTAT. It also resets the statistics of commands and errors in the INFO of the proxy.
 pub(super) fn reset_stat(call: &mut Call<'_>) {
-    let (servers, format, request) = (call.servers(), call.format, request(call));
+    let servers = call.servers();
+    let format = call.format;
+    let request = request(call);
     let workers = call.links.workers.clone();
     call.defer(OnDisconnect::Finish, async move {
         let reply = ask(&servers, &request, format).await;

@@ -11,19 +11,21 @@ use crate::session::reply_writer::ReplyWriter;
 use crate::session::transaction::{Queue, Watched};
 
 pub(in crate::session::commands) fn script(call: &mut Call<'_>) {
-    let (commands, mut queue) = (&call.worker.commands, Queue::default());
+    let commands = &call.worker.commands;
+    let mut queue = Queue::default();
     resp::encode::request(&mut queue.requests, &call.args.iter().collect::<Vec<_>>());
     queue.end_request();
-    queue.scripts.extend(
-        call.args.get(1).filter(|_| call.command.name().starts_with("evalsha")).map(Box::from),
-    );
+    if call.command.name().starts_with("evalsha") {
+        queue.scripts.extend(call.args.get(1).map(Box::from));
+    }
     queue.keys = commands.request_keys(call.args).into_iter().collect();
     queue.effect = commands.effect(call.args);
     queue.script_user = call.client.script_user();
     // Without memory, Redis 7.0 refuses to queue any script. In a cluster, MULTI distinguishes redirections from the errors of scripts.
     queue.is_bare = !call.worker.servers.is_cluster;
     call.report_untracked(&queue.keys.names);
-    let (servers, format) = (call.servers(), call.format);
+    let servers = call.servers();
+    let format = call.format;
     call.defer(OnDisconnect::Finish, async move {
         let mut encoded = Vec::new();
         let written = match execute_on_node(&servers, Watched::Nothing, &queue).await {
@@ -57,7 +59,8 @@ pub(in crate::session::commands) fn script(call: &mut Call<'_>) {
 /// The reply if a server cannot restrict the scripts of a user.
 pub(super) fn refusal(reason: &str) -> Bytes {
     let text = format!(
-        "NOPERM scripts of a restricted user need Redis 6.2 or later, and a proxy that may use ACL SETUSER and ACL GETUSER there, but {reason}"
+        "NOPERM scripts of a restricted user need Redis 6.2 or later, and a proxy that may use \
+         ACL SETUSER and ACL GETUSER there, but {reason}"
     );
     let mut reply = Vec::new();
     resp::encode::error(&mut reply, &text);

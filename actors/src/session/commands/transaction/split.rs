@@ -41,7 +41,7 @@ struct Source {
 enum PartFailure {
     /// The server has not executed it. With its reply.
     Refused(Bytes),
-    /// It may have been executed.
+    /// The part may have been executed.
     Lost(RequestFailure),
 }
 
@@ -53,7 +53,8 @@ pub(super) async fn execute(
 ) -> Result<Option<Outcome>, RequestFailure> {
     let (parts, sources) =
         divide(servers, &reservations, queue).ok_or(RequestFailure::KeysApart)?;
-    let (limit, mut conns) = (servers.reply_timeout(), Vec::new());
+    let limit = servers.reply_timeout();
+    let mut conns = Vec::new();
     let refused = |answer| Ok(Some(Outcome::Executed { answer, is_converting: false }));
     for reservation in reservations {
         let mut conn = servers.connect(reservation).await?;
@@ -102,15 +103,17 @@ fn divide(
 ) -> Option<(Vec<Part>, Vec<Source>)> {
     let mut parts: Vec<Part> = reservations.iter().map(|_| Part::default()).collect();
     let last = parts.len().checked_sub(1)?;
-    let part_of =
-        |slot: SlotId| reservations.iter().position(|it| it.has_slot(slot)).unwrap_or(last);
+    let part_of = |slot: SlotId| {
+        reservations.iter().position(|reservation| reservation.has_slot(slot)).unwrap_or(last)
+    };
     let mut add = |index: usize, request: &[u8]| {
         let part = parts.get_mut(index)?;
         part.requests.extend_from_slice(request);
         part.len += 1;
         Some(index)
     };
-    let (worker, placement) = (servers.worker(), servers.placement());
+    let worker = servers.worker();
+    let placement = servers.placement();
     let slots = placement.of(servers.mode().database);
     let mut sources = Vec::with_capacity(queue.requests_len);
     for request in queue.each_request() {
@@ -127,8 +130,9 @@ fn divide(
                 |_, slot| part_of(slot),
                 &mut data,
             )?;
-            let added =
-                pieces.iter().map(|it| add(it.destination, data.get(Range::clone(&it.range))?));
+            let added = pieces
+                .iter()
+                .map(|piece| add(piece.destination, data.get(Range::clone(&piece.range))?));
             Some(Source { parts: added.collect::<Option<_>>()?, merge: Some(merge) })
         })??);
     }
@@ -168,7 +172,9 @@ async fn commit(
     may_write: bool,
 ) -> Vec<PartResult> {
     let mut confirmations = Vec::new();
-    let (limit, mut sent, mut results) = (servers.reply_timeout(), Vec::new(), Vec::new());
+    let limit = servers.reply_timeout();
+    let mut sent = Vec::new();
+    let mut results = Vec::new();
     for conn in &mut conns {
         let send = async {
             conn.send(EXEC).await?;
@@ -185,7 +191,8 @@ async fn commit(
             Ok(answer)
         };
         let answer = within(limit, read).await;
-        let (server, is_converting) = (conn.server().to_string(), conn.is_converting());
+        let server = conn.server().to_string();
+        let is_converting = conn.is_converting();
         confirmations.push(
             conn.confirmation(may_write && answer.is_ok(), answer.as_deref().unwrap_or_default()),
         );
@@ -207,16 +214,28 @@ async fn commit(
     results
 }
 
+/// Why a request in one part has no reply. The text takes the place of that reply.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "ERR the transaction was split, and is atomic per server only: its part for {server} \
+     {outcome}, whatever the other parts did"
+)]
+struct PartError {
+    server: String,
+    outcome: String,
+}
+
 impl PartResult {
-    /// The reply to its next request, or the text of an error.
-    fn next(&mut self, shape: &'static command::ReplyShape) -> Result<Bytes, String> {
+    /// The reply to the next request of this part.
+    fn next(&mut self, shape: &'static command::ReplyShape) -> Result<Bytes, PartError> {
         let outcome = match &mut self.replies {
             Ok(replies) => {
                 let len = Value::decode(replies).ok().flatten().map(|(_, len)| len);
-                let reply = len.map(|len| replies.split_to(len));
-                match reply.and_then(|it| {
-                    if self.is_converting { converted(&it, shape).ok() } else { Some(it) }
-                }) {
+                let mut reply = len.map(|len| replies.split_to(len));
+                if self.is_converting {
+                    reply = reply.and_then(|reply| converted(&reply, shape).ok());
+                }
+                match reply {
                     Some(reply) => return Ok(reply),
                     None => "was executed, but its reply is invalid".to_owned(),
                 }
@@ -231,11 +250,7 @@ impl PartResult {
                 format!("may have been executed ({})", failure.label())
             }
         };
-        Err(format!(
-            "ERR the transaction was split, and is atomic per server only: its part for {} {outcome}, whatever the \
-             other parts did",
-            self.server
-        ))
+        Err(PartError { server: self.server.clone(), outcome })
     }
 }
 
@@ -251,8 +266,8 @@ fn join(
         // ORDER: each part gives its reply, also if another one has failed.
         let replies: Vec<_> =
             parts.iter().filter_map(|part| Some(results.get_mut(*part)?.next(shape))).collect();
-        match (replies.into_iter().collect::<Result<Vec<Bytes>, String>>(), merge) {
-            (Err(text), _) => resp::encode::error(&mut answer, &text),
+        match (replies.into_iter().collect::<Result<Vec<Bytes>, PartError>>(), merge) {
+            (Err(error), _) => resp::encode::error(&mut answer, &error.to_string()),
             (Ok(replies), None) => replies.iter().for_each(|reply| answer.extend_from_slice(reply)),
             (Ok(replies), Some(mut merge)) => {
                 for (part, reply) in replies.into_iter().enumerate() {

@@ -33,8 +33,11 @@ pub(super) async fn run_first(steps: Vec<(usize, LocalReply, bool)>) -> Vec<(usi
 
 /// Runs a step of the proxy, in the database that the transaction has selected before it.
 pub(super) fn answer_step(call: &mut Call<'_>, step: &LocalStep) -> LocalReply {
-    let (worker, links, format) = (call.worker, call.links, call.format);
-    let (mut encoded, mut effects) = (Vec::new(), Effects::default());
+    let worker = call.worker;
+    let links = call.links;
+    let format = call.format;
+    let mut encoded = Vec::new();
+    let mut effects = Effects::default();
     let (local, command, frame) = match &step.answer {
         StepAnswer::Command { local, command, frame } => (*local, *command, frame),
         StepAnswer::Error(rejection) => {
@@ -78,19 +81,25 @@ pub(super) async fn insert_locals(
     let Changes { locals, receivers, shapes, compressed: (codec, compressed) } = changes;
     let is_changed =
         !locals.is_empty() || !receivers.is_empty() || !shapes.is_empty() || !compressed.is_empty();
+    if !is_changed {
+        encoded.extend_from_slice(answer);
+        return Ok(());
+    }
     let mut compressed = compressed.iter().peekable();
     let body = answer.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
     let (head, mut rest) = answer.split_at(body);
     let count = head.strip_prefix(b"*").and_then(|count| std::str::from_utf8(count).ok());
     let count = count.and_then(|count| count.trim_end().parse::<usize>().ok());
-    let Some(count) = count.filter(|_| is_changed) else {
+    let Some(count) = count else {
         // An error, or null because a watched key has changed.
         encoded.extend_from_slice(answer);
         return Ok(());
     };
     resp::encode::array_header(encoded, count + locals.len());
-    let (mut locals, mut shapes) = (locals.into_iter().peekable(), shapes.iter());
-    let (mut receivers, mut answered) = (receivers.into_iter().peekable(), 0);
+    let mut locals = locals.into_iter().peekable();
+    let mut shapes = shapes.iter();
+    let mut receivers = receivers.into_iter().peekable();
+    let mut answered = 0;
     for position in 0.. {
         match locals.next_if(|(local, _)| *local == position) {
             Some((_, LocalReply::Ready(reply))) => encoded.extend_from_slice(&reply),
@@ -99,8 +108,8 @@ pub(super) async fn insert_locals(
                 let Ok(Some((_, len))) = Value::decode(rest) else { break };
                 let (element, others) = rest.split_at(len);
                 let receivers = receivers.next_if(|(position, _)| *position == answered);
-                let (start, values) =
-                    (encoded.len(), compressed.next_if(|(at, _)| *at == answered));
+                let start = encoded.len();
+                let values = compressed.next_if(|(at, _)| *at == answered);
                 match (shapes.next(), receivers) {
                     (_, Some((_, receivers))) if element.starts_with(b":") => {
                         resp::encode::integer(

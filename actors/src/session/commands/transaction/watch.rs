@@ -16,7 +16,8 @@ pub(in crate::session::commands) fn watch(call: &mut Call<'_>, reply: &mut Reply
     if call.client.transaction.is_open() {
         return reply.error("ERR WATCH inside MULTI is not allowed");
     }
-    let (servers, format) = (call.servers(), call.format);
+    let servers = call.servers();
+    let format = call.format;
     let keys: RequestKeys = call.args.iter().skip(1).collect();
     let watched = WatchedKeys::clone(&call.client.watched);
     call.defer(OnDisconnect::Finish, async move {

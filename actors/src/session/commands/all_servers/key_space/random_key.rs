@@ -26,9 +26,11 @@ const ONLY_OTHER_KEYS: &str =
     "ERR a server has too many keys of slots that it does not serve, use SCAN";
 
 pub(in super::super) fn random_key(call: &mut Call<'_>) {
-    let (servers, format) = (call.servers(), call.format);
+    let servers = call.servers();
+    let format = call.format;
     call.merge(OnDisconnect::Finish, async move {
-        let (mut before, mut missed) = (recent_survey(&servers).await?, Missed::default());
+        let mut before = recent_survey(&servers).await?;
+        let mut missed = Missed::default();
         for _ in 0..KEY_PASSES_MAX {
             let found = match draw(&servers, &before).await {
                 Ok(Some(key)) => return Ok(key),

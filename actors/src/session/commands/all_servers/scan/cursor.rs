@@ -69,8 +69,10 @@ pub(super) fn parse(text: &[u8]) -> Option<u64> {
 }
 
 fn parse_digits(digits: &[u8]) -> Option<u64> {
-    let is_number = digits.iter().all(u8::is_ascii_digit);
-    std::str::from_utf8(digits).ok().filter(|_| is_number)?.parse().ok()
+    if !digits.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
 /// Numbers of a few bits each, from the lowest bits on.
@@ -113,7 +115,7 @@ impl Position {
         position.with(table)
     }
 
-    /// The same position with the current table. Further passes follow if it has changed.
+    /// This position with the current table. Further passes follow if the table has changed.
     pub(super) fn with(self, table: Table) -> Self {
         if self.digest == table.digest {
             return self;
@@ -164,7 +166,8 @@ impl Position {
 
     /// The cursor, which is never 0. `None` if it does not fit.
     pub(super) fn encode(&self) -> Option<u64> {
-        let (mut cursor, mut used) = (0, 0);
+        let mut cursor = 0;
+        let mut used = 0;
         for (value, bits) in self.parts() {
             if value >> bits != 0 {
                 return None;

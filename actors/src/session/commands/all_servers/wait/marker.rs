@@ -22,15 +22,16 @@ const AOF_IN_CLUSTER: &str = "ERR command 'waitaof' is not allowed through this 
 const WAIT_NEEDS_INFO: &str =
     "ERR WAIT needs the command INFO, which a server refuses for the user of the proxy";
 
-const AOF_NEEDS_CHANNEL: &str = "ERR WAITAOF needs `+spublish &keyway:wait`, which a server refuses \
-                                 for the user of the proxy";
+const AOF_NEEDS_CHANNEL: &str = "ERR WAITAOF needs `+spublish &keyway:wait`, which a server \
+    refuses for the user of the proxy";
 
 pub(super) async fn wait(
     servers: &Servers,
     server: &BackendAddr,
     goal: Goal,
 ) -> Result<Counts, Failure> {
-    let (hello, limit) = (encoded(&[b"HELLO", b"2"]), Some(servers.reply_timeout()));
+    let hello = encoded(&[b"HELLO", b"2"]);
+    let limit = Some(servers.reply_timeout());
     let hello = match talk(servers, server, &[hello], limit).await {
         Ok(hello) => hello,
         // The server is older than 6.0, or the command is renamed. So the version is unknown.

@@ -35,7 +35,10 @@ impl Offsets {
             let (number, fields) = line.strip_prefix("slave")?.split_once(':')?;
             let field = |name| fields.split(',').find_map(|field| field.strip_prefix(name));
             let is_online = number.parse::<u32>().is_ok() && field("state=")? == "online";
-            field("offset=").filter(|_| is_online)?.parse().ok()
+            if !is_online {
+                return None;
+            }
+            field("offset=")?.parse().ok()
         });
         Some(Self {
             is_primary: info_field(info, "role")? == "master",
@@ -64,7 +67,8 @@ pub(super) async fn wait(
     mut offsets: Offsets,
     goal: Goal,
 ) -> Result<Counts, Failure> {
-    let (wanted, started) = (offsets.own, Instant::now());
+    let wanted = offsets.own;
+    let started = Instant::now();
     // ORDER: after the offset was read. The request for acknowledgements has an offset itself.
     let mut blocked = pin!(Goal { replicas: i32::MAX.into(), ..goal }.ask(servers, server, None));
     let mut has_ended = false;
