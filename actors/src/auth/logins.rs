@@ -37,7 +37,7 @@ pub(super) const UNCHECKED_MAX: Duration = Duration::from_secs(30);
 pub(crate) struct Logins {
     worker: Rc<Worker>,
     servers: Servers,
-    /// Their records own them.
+    /// The login of each client, by its id. The record of the client owns the login.
     by_client: RefCell<BTreeMap<u64, Weak<Login>>>,
     /// Clients of one user of the servers share their permissions.
     grants: RefCell<BTreeMap<Box<str>, Weak<Grants>>>,
@@ -48,11 +48,9 @@ pub(crate) struct Logins {
 pub(crate) fn is_server_user(settings: &Settings, user: &str) -> bool {
     let config = &settings.config;
     let own = &settings.session_credentials;
-    // In the second case, every client may do everything anyway.
-    (config.session_acl_users
-        || (config.operator_commands
-            && own.password.is_empty()
-            && settings.default_user().is_none()))
+    let may_everyone_do_everything =
+        config.operator_commands && own.password.is_empty() && settings.default_user().is_none();
+    (config.session_acl_users || may_everyone_do_everything)
         && !["", "default", &own.user, &settings.product_credentials.user].contains(&user)
         && settings.backend_credentials.iter().all(|(_, backend)| backend.user != user)
         && ![SOURCE_USER_PREFIX, SCRIPT_USER_PREFIX].iter().any(|prefix| user.starts_with(prefix))
@@ -94,9 +92,10 @@ impl Logins {
             || self.rules_of(user).await.iter().any(|(_, rules)| rules.exists)
     }
 
+    /// Asks all servers about a user. Its permissions are kept if the rules have not changed.
     async fn answers(&self, user: &str) -> Answers {
         let asked = Moment::now(&self.worker);
-        let servers = self.worker.servers.with_slots.borrow().len();
+        let server_count = self.worker.servers.with_slots.borrow().len();
         let mut users = self.rules_of(user).await;
         let rules: RulesByServer = users
             .iter_mut()
@@ -113,7 +112,7 @@ impl Logins {
             .filter(is_same)
             .unwrap_or_else(|| Rc::new(Grants::Servers(ServerGrants::new(rules, &self.worker))));
         if let Grants::Servers(grants) = &*grants {
-            let have_all_answered = users.len() == servers;
+            let have_all_answered = users.len() == server_count;
             grants.asked.set(have_all_answered.then_some(asked));
         }
         all.retain(|_, grants| grants.strong_count() > 0);
@@ -184,6 +183,7 @@ impl Logins {
         }
     }
 
+    /// Whether the client still exists, and has not replaced this login.
     fn is_current(&self, login: &Rc<Login>) -> bool {
         let current = login.record.upgrade().and_then(|record| record.login());
         current.is_some_and(|current| Rc::ptr_eq(&current, login))

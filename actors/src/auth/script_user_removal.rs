@@ -44,7 +44,7 @@ pub async fn run(shared: Arc<Shared>, topology: Addr<TopologyActor>, log: Logger
     }
     let mut searched = BTreeSet::new();
     let mut refusing = BTreeSet::new();
-    let mut since = Instant::now();
+    let mut last_search = Instant::now();
     loop {
         sleep(PERIOD).await;
         // A server that refuses the deletion would collect a user after each pause.
@@ -52,15 +52,17 @@ pub async fn run(shared: Arc<Shared>, topology: Addr<TopologyActor>, log: Logger
             (idle < IDLE_MAX || refusing.contains(&purpose.server))
                 && is_acl_user(settings, &purpose.user)
         });
-        if has_users && (searched.is_empty() || since.elapsed() >= SEARCH_PERIOD) {
+        if has_users && (searched.is_empty() || last_search.elapsed() >= SEARCH_PERIOD) {
             let Ok(table) = topology.send(QuerySlots).await else { return };
             let servers = table.assignments().flat_map(|(_, slot)| {
                 slot.primary.iter().chain(slot.replica_groups.iter().flatten())
             });
-            (searched, since) = (servers.cloned().collect(), Instant::now());
-            searched
-                .difference(&refusing)
-                .for_each(|server| _ = due.entry(server.clone()).or_default());
+            searched = servers.cloned().collect();
+            last_search = Instant::now();
+            // A server with an entry is searched for abandoned users, even if the entry is empty.
+            for server in searched.difference(&refusing) {
+                due.entry(server.clone()).or_default();
+            }
         }
         for (server, error) in remove(&shared, due).await {
             if matches!(&error, ClientError::Refused { reply, .. } if reply.starts_with("NOPERM"))

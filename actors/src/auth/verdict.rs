@@ -63,7 +63,7 @@ pub(crate) struct DryRun {
     request: Bytes,
     /// Users of Valkey can be restricted to some databases.
     pub(crate) database: u16,
-    /// Empty: the server of the login.
+    /// The servers that must allow the request. If empty, the server of the login is asked first.
     servers: Vec<BackendAddr>,
     command: String,
     scope: UserScope,
@@ -131,7 +131,11 @@ impl DryRun {
         for key in &keys {
             let owner = worker.servers.slot_owners.of(worker.current_slot_of(database, key));
             let addr = owner.and_then(|id| worker.stats.backends.addr_of(id));
-            servers.extend(addr.filter(|addr| !servers.contains(addr)));
+            if let Some(addr) = addr
+                && !servers.contains(&addr)
+            {
+                servers.push(addr);
+            }
         }
         if let Some(Policy::Local(LocalCommand::AllServers(_) | LocalCommand::Operator(_))) =
             command.map(Command::policy)
@@ -148,11 +152,15 @@ impl DryRun {
     }
 
     /// Lets a server of a transaction check its requests without keys.
-    pub(crate) fn join(all: &mut [Self]) {
-        let server = all.iter().find_map(|one| one.servers.first().cloned());
-        all.iter_mut()
-            .filter(|one| one.servers.is_empty())
-            .for_each(|one| one.servers.extend(server.clone()));
+    pub(crate) fn join(checks: &mut [Self]) {
+        let Some(server) = checks.iter().find_map(|check| check.servers.first().cloned()) else {
+            return;
+        };
+        for check in checks {
+            if check.servers.is_empty() {
+                check.servers.push(server.clone());
+            }
+        }
     }
 
     /// Succeeds only if all responsible servers allow the request.
@@ -238,14 +246,18 @@ fn without_passwords<'a>(command: Option<&Command>, args: &Args<'a>) -> Vec<&'a 
                     b"auth2" => 2,
                     _ => break,
                 };
-                options.by_ref().take(count).for_each(|word| *word = PLACEHOLDER);
+                for word in options.by_ref().take(count) {
+                    *word = PLACEHOLDER;
+                }
             }
         }
         // The other commands with passwords have no keys.
         Some(command) => {
-            let secrets =
-                words.iter_mut().enumerate().filter(|(at, _)| is_secret(args, command, *at));
-            secrets.for_each(|(_, word)| *word = PLACEHOLDER);
+            for (index, word) in words.iter_mut().enumerate() {
+                if is_secret(args, command, index) {
+                    *word = PLACEHOLDER;
+                }
+            }
         }
         None => {}
     }

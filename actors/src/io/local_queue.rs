@@ -41,7 +41,9 @@ impl<M> LocalQueue<M> {
 
     /// Wakes the receiver without a message.
     pub(crate) fn wake(&self) {
-        self.receiver.borrow().iter().for_each(Waker::wake_by_ref);
+        if let Some(receiver) = &*self.receiver.borrow() {
+            receiver.wake_by_ref();
+        }
     }
 
     /// Takes all messages. `taken` is an empty list, whose memory is used for the next ones.

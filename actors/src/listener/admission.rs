@@ -250,7 +250,9 @@ impl Admission {
                 `proxy_max_clients`"; "clients" => refused);
         }
         // The next client gets the descriptor of the oldest handshake.
-        self.handshakes.borrow_mut().pop_first().inspect(|(_, oldest)| oldest.abort());
+        if let Some((_, oldest)) = self.handshakes.borrow_mut().pop_first() {
+            oldest.abort();
+        }
         self.shared.clients_refused.fetch_add(1, Ordering::Relaxed);
         Some(text::MAX_CLIENTS)
     }

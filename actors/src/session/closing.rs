@@ -17,8 +17,13 @@ const LAST_REPLY_TIMEOUT_MS: u64 = 60_000;
 
 /// Interrupts the blocking command of the client. Returns false if none is running.
 pub(super) fn interrupt(session: &SessionActor, cause: Cause) -> bool {
-    let running = session.client.blocking.as_ref().filter(|command| command.is_running());
-    running.inspect(|command| command.request(cause)).is_some()
+    if let Some(command) = &session.client.blocking
+        && command.is_running()
+    {
+        command.request(cause);
+        return true;
+    }
+    false
 }
 
 /// Closes the client after it has received what a server has taken for it. Returns false if it must be closed now.
@@ -73,8 +78,9 @@ pub(super) fn close_subscriber(session: &mut SessionActor) {
     }
 }
 
-/// Whether a client has lost its login before the replies to requests that it was allowed to send. They may be popped jobs.
-/// Others must not receive further messages.
+/// Whether a client has lost its login before the replies to requests that it was allowed to
+/// send. Those replies may be popped jobs. A client that gets messages does not count, because it
+/// must not receive further ones.
 fn is_revoked_early(session: &SessionActor) -> bool {
     let record = &session.client.record;
     let gets_messages =

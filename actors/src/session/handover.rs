@@ -55,13 +55,14 @@ pub(crate) struct HandOver(pub(crate) ClientReceiver);
 /// The proxy that receives the client.
 pub(super) struct Successor {
     receiver: ClientReceiver,
-    /// Set when it has been sent a subscriber.
+    /// Set after the client has been sent to the receiver as a subscriber.
     subscriber: Option<SentSubscriber>,
     /// Ends when a TLS client is old enough to be closed.
     youth: Option<Pin<Box<Sleep>>>,
 }
 
-/// Libraries report an error instead of connecting again if a connection ends during their first requests.
+/// A TLS client is not closed before this age. Libraries report an error instead of connecting
+/// again if a connection ends during their first requests.
 const TLS_AGE_MIN_MS: u64 = 1000;
 
 struct SentSubscriber {
@@ -146,8 +147,8 @@ fn close_between_requests(
 
 /// Makes a blocking command that has taken nothing the next request.
 fn restore_withdrawn(session: &mut SessionActor) {
-    if let Some(request) =
-        session.client.blocking.as_ref().and_then(|command| command.take_withdrawn())
+    if let Some(blocking) = &session.client.blocking
+        && let Some(request) = blocking.take_withdrawn()
     {
         session.input.stalled = [&request[..], &session.input.stalled].concat().into();
         session.client.repeat_request();
@@ -166,8 +167,8 @@ fn handed(session: &SessionActor) -> Result<HandedClient, CloseReason> {
         CloseReason::Shutdown
     })?;
     let state = session.client.to_handed(&session.worker, session.pipeline.writes() > 0);
-    let read = [&session.input.stalled[..], &session.input.partial].into_iter();
-    let unread = Vec::from_iter(read.chain(session.input.backlog.chunks())).concat().into();
+    let buffered = [&session.input.stalled[..], &session.input.partial].into_iter();
+    let unread = Vec::from_iter(buffered.chain(session.input.backlog.chunks())).concat().into();
     Ok(HandedClient { socket, state, unread, subscriber: None })
 }
 
@@ -199,10 +200,10 @@ fn advance_subscriber(
     let is_written =
         session.out.is_empty() && session.pushes.bytes() == 0 && session.client.replies.len() == 0;
     if is_written && matches!(sent.stage, SwitchStage::Finished { .. }) {
-        return Err(sent
-            .release
-            .send(())
-            .map_or(CloseReason::Shutdown, |()| CloseReason::HandedOver));
+        return match sent.release.send(()) {
+            Ok(()) => Err(CloseReason::HandedOver),
+            Err(()) => Err(CloseReason::Shutdown),
+        };
     }
     successor.subscriber = Some(sent);
     Ok(())

@@ -27,7 +27,9 @@ impl ReplyWindow {
     /// Discards the replies to this request and to all later ones.
     pub(crate) fn mute_from(&mut self, ticket: Ticket) {
         let position = self.position(ticket);
-        self.entries.iter_mut().skip(position).for_each(|entry| entry.is_muted = true);
+        for entry in self.entries.iter_mut().skip(position) {
+            entry.is_muted = true;
+        }
     }
 
     fn position(&self, ticket: Ticket) -> usize {

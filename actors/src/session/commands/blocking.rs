@@ -60,7 +60,7 @@ struct Answer {
     reply: Bytes,
     /// The proxy has closed its side, or has sent CLIENT UNBLOCK, which may still reach the next command of the connection.
     is_unblocked: bool,
-    /// Another client has asked for that.
+    /// Another client has asked to unblock the command.
     is_by_client: bool,
     /// The server may have ended the command before its time limit.
     may_be_early: bool,

@@ -60,8 +60,8 @@ fn enter(
     batch: &mut Batch,
 ) -> bool {
     let change = codec.prepare(&Args::new(data.get(frame.clone()).unwrap_or_default(), spans));
-    let next = session.window.next_ticket();
-    let queued = session.client.transaction.requests_len();
+    let ticket = session.window.next_ticket();
+    let queued_before = session.client.transaction.requests_len();
     let has_entered = match change.request {
         None => super::enter(session, commands, data, (frame.clone(), frame), spans, batch),
         Some((request, changed_spans)) => {
@@ -87,11 +87,11 @@ fn enter(
         }
     };
     if has_entered && let Some(values) = change.read {
-        let is_queued = session.client.transaction.requests_len() > queued;
+        let is_queued = session.client.transaction.requests_len() > queued_before;
         if is_queued {
             session.client.transaction.expand_last(values);
         } else {
-            session.window.expand(next, values);
+            session.window.expand(ticket, values);
         }
     }
     has_entered

@@ -36,9 +36,10 @@ impl Stage for ScriptKeeping {
 
     #[inline]
     fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
-        if request.planned.command.is_some_and(|command| {
-            command.runs_script() && matches!(command.name(), "eval" | "eval_ro")
-        }) && !matches!(request.planned.plan, Plan::Reject(_))
+        if let Some(command) = request.planned.command
+            && command.runs_script()
+            && matches!(command.name(), "eval" | "eval_ro")
+            && !matches!(request.planned.plan, Plan::Reject(_))
             && let Some(script) = request.args.get(1)
         {
             session.worker.servers.scripts.note_evaluated(&session.worker.shared.scripts, script);

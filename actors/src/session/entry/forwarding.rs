@@ -95,7 +95,7 @@ fn enter_series(
     let requests = &mut batch.requests;
     let mut rest = data.get(position..)?;
     let known = worker.forwarded.candidate(rest)?;
-    // Requests that are forwarded do not change it.
+    // Forwarded requests do not change the size of the output, so it is read only once.
     let output = session.output_bytes();
     let command = worker.commands.get(known.command)?;
     if !session.may_enter_with(output) {

@@ -87,7 +87,7 @@ fn gate_before(session: &mut SessionActor, request: &Request<'_>) -> bool {
     true
 }
 
-/// A write without slots may go to any server.
+/// Whether a server of these slots has a full gate. A write without slots may go to any server.
 fn has_full_gate(worker: &Worker, slots: &[SlotId]) -> bool {
     worker.servers.gates.full_servers().iter().any(|server| {
         slots.is_empty()
@@ -201,6 +201,7 @@ pub(in crate::session) fn learn_before(
     true
 }
 
+/// Holds the request until `ready` has finished. The wait is cancelled if the client disconnects.
 fn hold_until(session: &mut SessionActor, ready: impl Future<Output = ()> + 'static) {
     let me = session.client.replies.reply_to().clone();
     session.phase = Phase::Holding;
@@ -253,7 +254,7 @@ async fn ask_for_description(
 /// What the first server that knows a command has returned for it.
 fn description(replies: Option<&[(Bytes, BackendAddr)]>, name: &[u8], log: &Logger) -> Description {
     let mut found = None;
-    let mut without = None;
+    let mut missing_on = None;
     let mut is_unavailable = replies.is_none();
     for (reply, server) in replies.unwrap_or_default() {
         is_unavailable |= !reply.starts_with(b"-")
@@ -262,18 +263,18 @@ fn description(replies: Option<&[(Bytes, BackendAddr)]>, name: &[u8], log: &Logg
         let Ok(Some((Value::Array(mut entries), _))) = Value::decode(reply) else { continue };
         match entries.pop() {
             Some(entry @ Value::Array(_)) => found = found.or(Some(entry)),
-            _ => without = Some(server),
+            _ => missing_on = Some(server),
         }
     }
     if found.is_some()
-        && let Some(server) = without
+        && let Some(server) = missing_on
     {
         // Once per command, because it is known from now on.
-        warn!(log, "backends have different versions or modules: a command only works for some \
-            keys";
+        warn!(log, "backends have different versions or modules: \
+            a command only works for some keys";
             "command" => %name.escape_ascii(), "missing_on" => %server);
     }
-    match (found, without) {
+    match (found, missing_on) {
         (Some(entry), _) => Description::Found(entry),
         (None, Some(_)) => Description::Missing,
         (None, None) if is_unavailable => Description::Unavailable,

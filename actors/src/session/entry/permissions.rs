@@ -131,6 +131,8 @@ fn check(session: &mut SessionActor, planned: &Planned<'_>, args: &Args<'_>) -> 
     }
 }
 
+/// Checks the user and the password of AUTH or HELLO. Returns true if the request has to wait for
+/// the servers.
 fn check_login(session: &mut SessionActor, given: Option<(&[u8], &[u8])>) -> bool {
     let Some((user, password)) = given else { return false };
     let user = std::str::from_utf8(user).unwrap_or_default();
@@ -152,6 +154,7 @@ fn check_login(session: &mut SessionActor, given: Option<(&[u8], &[u8])>) -> boo
     true
 }
 
+/// Checks a request of an ACL user. Returns true if it has to wait for the servers.
 fn check_request(session: &mut SessionActor, planned: &Planned<'_>, args: &Args<'_>) -> bool {
     let record = &session.client.record;
     let valid_login = if record.is_revoked.get() { None } else { record.login() };
@@ -195,9 +198,10 @@ fn denial_by_file(
     let mut denial = Denial::by_rules(&user.permissions, commands, planned.command, args);
     if planned.plan == EXEC {
         for_each_queued(session, |args, _| {
-            let next =
-                || Denial::by_rules(&user.permissions, commands, commands.plan(args).command, args);
-            denial = denial.take().or_else(next);
+            if denial.is_none() {
+                let command = commands.plan(args).command;
+                denial = Denial::by_rules(&user.permissions, commands, command, args);
+            }
         });
     }
     denial
@@ -272,7 +276,8 @@ fn hold(session: &mut SessionActor, verdict: impl Future<Output = Verdict> + 'st
     );
 }
 
-/// Unlike in `holding.rs`, the task is not cancelled: a client that has closed its sending side gets its replies.
+/// Holds the request until `ready` has finished. Unlike in `holding.rs`, the task is not cancelled:
+/// a client that has closed its sending side gets its replies.
 pub(super) fn hold_briefly(session: &mut SessionActor, ready: impl Future<Output = ()> + 'static) {
     let me = session.client.replies.reply_to().clone();
     session.phase = Phase::Holding;
@@ -295,8 +300,10 @@ fn refuse(session: &mut SessionActor, request: &Request<'_>) {
     let planned = &request.planned;
     let now_ms = worker.clock.now_ms();
     worker.counters.count_rejected(RejectReason::NoPermission, planned.command.map(Command::id));
-    if let Some(login) = client.record.login() {
-        login.account().map(|account| account.denied.fetch_add(1, Ordering::Relaxed));
+    if let Some(login) = client.record.login()
+        && let Some(account) = login.account()
+    {
+        account.denied.fetch_add(1, Ordering::Relaxed);
     }
     if let Some((reason, object)) = denial.logged {
         let context = if client.transaction.is_open() { "multi" } else { "toplevel" };

@@ -132,7 +132,8 @@ pub(in crate::session) fn take_reply(session: &mut SessionActor, batch: &mut Rep
     // ORDER: it must not run after a later request.
     let is_last = sent.ticket.number().wrapping_add(1) == session.window.next_ticket().number();
     if is_alone && is_refused && is_last {
-        (sent.is_due, session.stages.waits_for_replies) = (true, true);
+        sent.is_due = true;
+        session.stages.waits_for_replies = true;
         batch.replies.clear();
         batch.data.clear();
     } else {

@@ -139,7 +139,8 @@ pub(super) fn human(bytes: i64) -> String {
         if value < 1024.0 {
             break;
         }
-        (value, unit) = (value / 1024.0, larger);
+        value /= 1024.0;
+        unit = larger;
     }
     format!("{value:.2}{unit}")
 }

@@ -123,7 +123,8 @@ pub(super) async fn insert_locals(
                 if let (Some(codec), Some((_, values))) = (&codec, values) {
                     codec.expand(*values, encoded, start);
                 }
-                (rest, answered) = (others, answered + 1);
+                rest = others;
+                answered += 1;
             }
         }
     }
