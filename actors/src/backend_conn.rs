@@ -119,7 +119,7 @@ pub(crate) struct PutFence(pub(crate) FenceToken);
 #[rtype(result = "()")]
 pub(crate) struct CloseConn;
 
-/// See the module.
+/// One pipelined connection to a backend, shared by the sessions of a worker. It reconnects by itself.
 pub struct BackendConnActor {
     worker: Rc<Worker>,
     /// Set when the actor starts.
@@ -129,7 +129,7 @@ pub struct BackendConnActor {
     status: Rc<ConnStatus>,
     /// The requests from the router.
     batches: Rc<LocalQueue<ForwardBatch>>,
-    /// Those that are being handled. Empty between turns.
+    /// The batches that are being handled. Empty between turns.
     taken: Vec<ForwardBatch>,
     /// Identifies the backend in [`Stamps`](crate::stats::slow_log::Stamps).
     id: BackendId,
@@ -148,7 +148,7 @@ pub struct BackendConnActor {
     has_accepted_keys: bool,
     /// Whether this node of a cluster accepts the transactions around scripts.
     transactions: scripts::Support,
-    /// It has ever refused one, and that was logged.
+    /// The node has refused a transaction at least once, and that was logged.
     has_refused_transaction: bool,
     /// Reads for which this replica may lack the key are repeated on the primary.
     checks_misses: bool,
@@ -167,7 +167,7 @@ pub struct BackendConnActor {
     primary_changes: u64,
     /// The connection is replaced as soon as it has no requests in flight.
     is_outdated: bool,
-    /// The router has closed it.
+    /// The router has closed this connection.
     is_closed: bool,
     successor: Successor,
     /// `backend_max_pipeline`, or 0 while the connection is outdated.
@@ -435,8 +435,8 @@ impl BackendConnActor {
         if only_reads && batch.requests.is_empty() {
             return;
         }
-        let has_scripts =
-            self.worker.servers.is_cluster && batch.requests.iter().any(|it| it.is_script);
+        let has_scripts = self.worker.servers.is_cluster
+            && batch.requests.iter().any(|request| request.is_script);
         // ORDER: it may send a request, which must not follow ASKING or CLIENT CACHING.
         let has_transactions = has_scripts && uses_transactions(self);
         match batch.before {

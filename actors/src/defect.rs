@@ -7,7 +7,7 @@ thread_local! {
     static DEFECT: Cell<Option<Defect>> = const { Cell::new(None) };
 }
 
-/// See the module.
+/// A deliberate bug that a simulation can switch on, to prove that it finds the bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Defect {
     /// Several requests of a client are redirected at the same time.

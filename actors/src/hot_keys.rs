@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 pub(crate) use recording::{Recording, RecordingOptions, Report};
 
-/// See the module.
+/// The hot keys of the whole proxy, merged from the samples of all workers.
 #[derive(Debug)]
 pub struct HotKeys {
     started: Instant,

@@ -91,7 +91,7 @@ struct Waiting {
     is_executing: bool,
 }
 
-/// See the module.
+/// Holds the requests of a worker for migrating slots until their keys have arrived at the target.
 pub struct MigratorActor {
     worker: Rc<Worker>,
     /// The router. Both addresses lead to the same mailbox, so their messages keep their order.
@@ -312,8 +312,13 @@ impl MigratorActor {
     fn forward_to_target(&self, waiting: Waiting) {
         let Waiting { reply_to, mode, frame: data, request, migration, .. } = waiting;
         let before = if mode.is_marked { Before::Caching } else { Before::Nothing };
-        let (parts, requests) = (Bytes::new(), smallvec![request]);
-        let batch = ForwardBatch { reply_to, data, parts, requests, before };
+        let batch = ForwardBatch {
+            reply_to,
+            data,
+            parts: Bytes::new(),
+            requests: smallvec![request],
+            before,
+        };
         self.forward(&migration, Side::Target, mode, batch);
     }
 

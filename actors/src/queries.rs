@@ -56,7 +56,7 @@ pub struct ProxyOverview {
     pub clients: usize,
     /// The maximum number of connected clients.
     pub clients_max: usize,
-    /// Those that are idle and have no session.
+    /// Connected clients that are idle and have no session.
     pub clients_idle: u64,
     /// Clients accepted since the start.
     pub clients_total: u64,
@@ -91,7 +91,7 @@ pub struct ProxyOverview {
     pub buffered_bytes: usize,
     /// Requests that wait for held or locked slots.
     pub requests_parked: u64,
-    /// Their bytes.
+    /// The bytes of the parked requests.
     pub parked_bytes: u64,
     /// Held requests that were not sent because their clients had given up.
     pub abandoned_requests_total: u64,
@@ -232,7 +232,9 @@ impl Workers {
             }
         };
         if tokio::time::timeout(WORKER_TIMEOUT, confirmed).await.is_err() {
-            warn!(log, "subscribers may miss messages: the next servers of some slots have not confirmed the subscriptions in time";
+            warn!(log,
+                "subscribers may miss messages: the next servers of some slots have not \
+                 confirmed the subscriptions in time";
                 "backends" => names);
         }
     }

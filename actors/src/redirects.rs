@@ -25,7 +25,7 @@ use demoted::Demotions;
 /// How long the result of a survey is used for further calls of SCAN.
 const SURVEY_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// What all workers know about the nodes of a cluster and about demoted primaries.
 #[derive(Debug, Default)]
 pub struct Redirects {
     /// The slot table may be outdated.
@@ -35,16 +35,16 @@ pub struct Redirects {
     pub(crate) primaries: watch::Sender<BTreeMap<String, BackendAddr>>,
     /// The nodes that had keys when they were last asked (`servers/survey.rs`).
     survey: RwLock<Option<(Instant, ServerList)>>,
-    /// A node has refused such a question.
+    /// A node has refused a question of a survey.
     has_refused_survey: AtomicBool,
     pub(crate) demotions: Demotions,
-    /// Replace the nodes of the settings; empty if these are still valid.
+    /// The nodes that replace those of the settings; empty if the settings are still valid.
     configured: RwLock<Vec<BackendAddr>>,
     /// Replies with MOVED since the start.
     pub moved_total: AtomicU64,
     /// Queries of the slots since the start that had a usable answer.
     pub queries_answered_total: AtomicU64,
-    /// Those that had none.
+    /// Queries of the slots since the start that had no usable answer.
     pub queries_failed_total: AtomicU64,
 }
 

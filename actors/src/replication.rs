@@ -121,7 +121,7 @@ async fn run(servers: &Servers, pipe: DuplexStream, log: &Logger) -> End {
 #[derive(Debug, Default)]
 struct Wanted {
     is_psync: bool,
-    /// It needs only the commands after the snapshot.
+    /// The replica needs only the commands after the snapshot.
     is_without_data: bool,
     /// The encoded request for a connection that ends after the snapshot.
     rdb_only: Option<Bytes>,
@@ -308,8 +308,10 @@ async fn send_own_keys(
     source: &mut Source<'_>,
     writer: &mut WriteHalf<DuplexStream>,
 ) -> Result<(), End> {
-    let (keys, mut filter) = (source.keys, SnapshotFilter::after(&source.header));
-    let (mut removed, mut is_last) = (0, false);
+    let keys = source.keys;
+    let mut filter = SnapshotFilter::after(&source.header);
+    let mut removed = 0;
+    let mut is_last = false;
     while !is_last {
         let data = source.next_of_snapshot().await?;
         is_last = data.is_none();
@@ -321,7 +323,8 @@ async fn send_own_keys(
         write(writer, &kept.map_err(|_| UnknownFormat)?).await?;
     }
     if removed > 0 {
-        warn!(keys.worker.log, "a snapshot leaves out the keys of slots that their server does not serve";
+        warn!(keys.worker.log,
+            "a snapshot leaves out the keys of slots that their server does not serve";
             "backend" => %keys.server, "keys" => removed);
     }
     Ok(())

@@ -108,12 +108,12 @@ pub struct QueryBackends;
 #[rtype(result = "SlotTable")]
 pub(crate) struct QueryTable;
 
-/// See the module.
+/// Has the slot table of one worker, and sends each request to the backend of its slot.
 pub struct RouterActor {
     worker: Rc<Worker>,
     /// Set when the actor starts.
     me: Option<Addr<Self>>,
-    /// The same, for connections.
+    /// The address of the router for its connections. Set when the actor starts.
     retry_to: Option<Recipient<RetryBatch>>,
     table: SlotTable,
     /// Compiled from `table`.
@@ -247,7 +247,7 @@ impl Handler<Tick> for RouterActor {
     fn handle(&mut self, _: Tick, _ctx: &mut Self::Context) {
         let is_checking = self.worker.index == CHECKING_WORKER
             || self.worker.shared.expected_primaries.has_holds();
-        if let Some(retry_to) = self.retry_to.as_ref().filter(|_| is_checking) {
+        if is_checking && let Some(retry_to) = &self.retry_to {
             self.backends.connect_unused(&self.worker, retry_to);
         }
         if let Some(retry_to) = &self.retry_to {

@@ -63,9 +63,10 @@ pub struct ScriptStore {
 #[derive(Debug, Default)]
 struct Scripts {
     by_digest: HashMap<ScriptDigest, Bytes>,
-    /// From the oldest to the newest.
+    /// The digests of the loaded scripts, from the oldest to the newest.
     order: VecDeque<ScriptDigest>,
-    /// The same for those that only came with EVAL. Some clients generate a new one for each request.
+    /// The scripts that only came with EVAL, from the oldest to the newest. Some clients generate a
+    /// new one for each request.
     evaluated: VecDeque<ScriptDigest>,
     bytes: usize,
 }
@@ -73,7 +74,8 @@ struct Scripts {
 /// Which servers have which scripts, from the view of one worker.
 #[derive(Debug, Default)]
 pub(crate) struct LoadedScripts {
-    /// With the index of the connection. A script counts from the moment at which it is sent, and other connections can overtake it.
+    /// The scripts by server and index of the connection. A script counts from the moment at which
+    /// it is sent, and other connections can overtake it.
     loaded: RefCell<HashSet<(BackendId, usize, ScriptDigest)>>,
     /// The generation of the store to which `loaded` belongs.
     generation: Cell<u64>,
@@ -159,8 +161,8 @@ impl ScriptStore {
     /// All scripts for the process that replaces this one: a RESP array for SCRIPT LOAD, and one for EVAL.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let (scripts, mut encoded) =
-            (self.scripts.read().unwrap_or_else(PoisonError::into_inner), Vec::new());
+        let scripts = self.scripts.read().unwrap_or_else(PoisonError::into_inner);
+        let mut encoded = Vec::new();
         for order in [&scripts.order, &scripts.evaluated] {
             let texts = order.iter().filter_map(|digest| Some(&scripts.by_digest.get(digest)?[..]));
             resp::encode::request(&mut encoded, &Vec::from_iter(texts));
@@ -212,9 +214,9 @@ impl LoadedScripts {
 
     /// Keeps the script of an EVAL, which only one server gets.
     pub(crate) fn note_evaluated(&self, store: &ScriptStore, script: &[u8]) {
-        let ((removals, recent), now) =
-            (&mut *self.recent.borrow_mut(), store.removals.load(Ordering::Relaxed));
-        if std::mem::replace(removals, now) != now {
+        let (seen_removals, recent) = &mut *self.recent.borrow_mut();
+        let removals = store.removals.load(Ordering::Relaxed);
+        if std::mem::replace(seen_removals, removals) != removals {
             recent.clear();
         }
         if recent.iter().any(|(known, _)| **known == *script) {

@@ -203,7 +203,8 @@ impl Servers {
         self.until_not_held(|| QueryServers).await
     }
 
-    /// The same for a command over all keys, which would miss those that move for new placement rules.
+    /// Like [`Self::list`], but waits while keys move for new placement rules. A command over all
+    /// keys would miss those keys.
     pub(crate) async fn list_for_keys(&self) -> Result<ServerList, RequestFailure> {
         loop {
             let list = self.list().await?;
@@ -239,14 +240,15 @@ impl Servers {
         requests_len: u16,
     ) -> Bytes {
         debug_assert!(self.mode.tracking.is_some(), "other connections are shared");
-        let (servers, more) = (std::slice::from_ref(server), requests_len.saturating_sub(1));
+        let servers = std::slice::from_ref(server);
+        let more = requests_len.saturating_sub(1);
         self.ask_in_mode(self.mode, servers, requests, more).await.pop().unwrap_or_default()
     }
 
     /// Sends ASKING and an encoded request to a node of a Redis Cluster. Returns both replies, or one error.
     pub(crate) async fn ask_importing(&self, node: &BackendAddr, request: &[u8]) -> Bytes {
-        let (mode, requests) =
-            (ConnMode::own(self.mode.database), [ASKING, request].concat().into());
+        let mode = ConnMode::own(self.mode.database);
+        let requests = [ASKING, request].concat().into();
         self.ask_in_mode(mode, std::slice::from_ref(node), &requests, 1)
             .await
             .pop()
@@ -381,11 +383,10 @@ impl Servers {
         let rule_changes = || Some(self.worker.servers.rule_changes.get());
         let since_ms = self.worker.clock.now_ms();
         let reserve = || ReserveSlots {
-            slots: match keys.names.is_empty() {
-                true => vec![
-                    self.worker.with_slots(self.mode.database, |slots| slots.slot_without_key()),
-                ],
-                false => self.slots_of(keys),
+            slots: if keys.names.is_empty() {
+                vec![self.worker.with_slots(self.mode.database, |slots| slots.slot_without_key())]
+            } else {
+                self.slots_of(keys)
             },
             rule_changes: rule_changes(),
             may_split,

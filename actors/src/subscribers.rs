@@ -60,7 +60,7 @@ const UNUSED_TIME: Duration = Duration::from_secs(2);
 /// How often the connections are checked if no slots change.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// The subscriptions of all clients of a worker, and the connections on which their messages arrive.
 pub(crate) struct Subscribers {
     worker: Rc<Worker>,
     state: RefCell<State>,
@@ -72,7 +72,7 @@ pub(crate) struct Subscribers {
 
 #[derive(Default)]
 struct State {
-    topics: HashMap<Topic, Members>,
+    topics: HashMap<Topic, Audience>,
     /// Open while there are topics.
     conns: Vec<ServerConn>,
     /// A task updates the connections.
@@ -83,13 +83,14 @@ struct State {
 
 /// The clients of a topic, by id.
 #[derive(Default)]
-struct Members {
-    clients: BTreeMap<u64, Member>,
+struct Audience {
+    clients: BTreeMap<u64, Subscription>,
     /// All servers have confirmed the subscription.
     is_confirmed: bool,
 }
 
-struct Member {
+/// The subscription of one client to one topic.
+struct Subscription {
     reply_to: ReplyTo,
     /// Receives messages.
     is_active: bool,
@@ -170,7 +171,7 @@ impl Subscribers {
         servers.extend(self.worker.servers.slot_owners.expected());
         if has_all_nodes {
             let nodes = self.worker.shared.redirects.primaries.borrow();
-            let others: Vec<_> = nodes.values().filter(|it| !servers.contains(it)).collect();
+            let others: Vec<_> = nodes.values().filter(|node| !servers.contains(node)).collect();
             servers.extend(others.into_iter().cloned());
         }
         servers
@@ -178,7 +179,8 @@ impl Subscribers {
 
     /// Opens the missing connections. Returns whether they replace others.
     fn connect(self: &Rc<Self>, servers: &[BackendAddr]) -> bool {
-        let (worker, conns) = (&self.worker, &mut self.state.borrow_mut().conns);
+        let worker = &self.worker;
+        let conns = &mut self.state.borrow_mut().conns;
         let with_slots = worker.servers.with_slots.borrow();
         for conn in conns.iter() {
             if worker.shared.redirects.demotions.of(&conn.addr).is_outdated(conn.opened) {
@@ -190,7 +192,8 @@ impl Subscribers {
                 conns.push(ServerConn::open(self, addr.clone()));
             }
         }
-        let (mut old, mut new) = (Vec::new(), Vec::new());
+        let mut old = Vec::new();
+        let mut new = Vec::new();
         for conn in conns.iter() {
             let has_slots = with_slots.contains(&conn.addr) && !conn.link.is_outdated.get();
             match (conn.link.has_slots.replace(has_slots), has_slots) {
@@ -287,10 +290,10 @@ impl Subscribers {
         }
         let state = &mut *self.state.borrow_mut();
         for topic in topics {
-            if let Some(members) = state.topics.get_mut(topic) {
-                members.is_confirmed |= has_confirmed_all;
-                if let Some(member) = members.clients.get_mut(&client) {
-                    member.is_active = true;
+            if let Some(audience) = state.topics.get_mut(topic) {
+                audience.is_confirmed |= has_confirmed_all;
+                if let Some(subscription) = audience.clients.get_mut(&client) {
+                    subscription.is_active = true;
                 }
             }
         }
@@ -310,9 +313,9 @@ impl Subscribers {
     /// Removes a client from a topic.
     fn leave(&self, client: u64, topic: &Topic) {
         let state = &mut *self.state.borrow_mut();
-        let Some(members) = state.topics.get_mut(topic) else { return };
-        members.clients.remove(&client);
-        if members.clients.is_empty() {
+        let Some(audience) = state.topics.get_mut(topic) else { return };
+        audience.clients.remove(&client);
+        if audience.clients.is_empty() {
             state.topics.remove(topic);
             for conn in &state.conns {
                 conn.link.add(Change::Unsubscribe(topic.clone()));
@@ -329,12 +332,12 @@ impl Subscribers {
     /// Sends a message to the clients of its topic.
     fn deliver(&self, server: BackendId, topic: &Topic, message: &Bytes) {
         let state = self.state.borrow();
-        let members =
-            state.topics.get(topic).into_iter().flat_map(|members| members.clients.values());
-        for member in members.filter(|member| member.is_active) {
-            match &member.tap {
+        let Some(audience) = state.topics.get(topic) else { return };
+        for subscription in audience.clients.values().filter(|subscription| subscription.is_active)
+        {
+            match &subscription.tap {
                 Some(tap) => tap(server, topic, message),
-                None => member.reply_to.send(Reply::Push(message.clone())),
+                None => subscription.reply_to.send(Reply::Push(message.clone())),
             }
         }
     }
@@ -357,10 +360,11 @@ impl Subscribers {
         let state = &mut *self.state.borrow_mut();
         let mut confirmations = Vec::new();
         for topic in topics {
-            let members = state.topics.entry(topic.clone()).or_default();
-            let member = || Member { reply_to: reply_to.clone(), is_active: false, tap: None };
-            members.clients.entry(client).or_insert_with(member);
-            if members.is_confirmed {
+            let audience = state.topics.entry(topic.clone()).or_default();
+            let subscription =
+                || Subscription { reply_to: reply_to.clone(), is_active: false, tap: None };
+            audience.clients.entry(client).or_insert_with(subscription);
+            if audience.is_confirmed {
                 continue;
             }
             for conn in state.conns.iter().filter(|conn| self.needs(topic, conn.id)) {

@@ -131,7 +131,7 @@ enum Link {
     Ended,
 }
 
-/// See the module.
+/// Runs one worker: starts its router and its sessions, and enforces the time limits of its clients.
 pub struct SupervisorActor {
     worker: Rc<Worker>,
     table: SlotTable,
@@ -185,7 +185,8 @@ impl Actor for SupervisorActor {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         let router = RouterActor::new(Rc::clone(&self.worker), self.table.clone()).start();
-        let (supervisor, workers) = (ctx.address(), self.workers.clone());
+        let supervisor = ctx.address();
+        let workers = self.workers.clone();
         workers.add(self.worker.index, supervisor.clone(), router.clone());
         let subscribers = Subscribers::new(&self.worker);
         let logins =
@@ -200,7 +201,10 @@ impl Handler<NewClient> for SupervisorActor {
 
     #[expect(clippy::disallowed_methods, reason = "BOUND: one message per client")]
     fn handle(&mut self, client: NewClient, ctx: &mut Self::Context) {
-        let Some(links) = self.links.as_ref().filter(|_| !self.is_draining) else {
+        if self.is_draining {
+            return;
+        }
+        let Some(links) = &self.links else {
             return;
         };
         let io = match socket::adopt(client.io) {
@@ -229,7 +233,8 @@ impl Handler<NewClient> for SupervisorActor {
         let Some(arrived) = client.handed.and_then(|handed| session.restore(*handed)) else {
             return self.start_session(session, record);
         };
-        let (id, me) = (client.id, ctx.address());
+        let id = client.id;
+        let me = ctx.address();
         self.arriving.insert(id, (session, record));
         net::spawn(async move { me.do_send(SubscriberArrived { id, is_released: arrived.await }) });
     }
@@ -239,9 +244,14 @@ impl Handler<SubscriberArrived> for SupervisorActor {
     type Result = ();
 
     fn handle(&mut self, arrived: SubscriberArrived, _ctx: &mut Self::Context) {
-        match self.arriving.remove(&arrived.id).filter(|_| arrived.is_released) {
-            Some((session, record)) => self.start_session(session, record),
-            None => self.finish_drain(),
+        let Some((session, record)) = self.arriving.remove(&arrived.id) else {
+            return self.finish_drain();
+        };
+        if arrived.is_released {
+            self.start_session(session, record);
+        } else {
+            drop((session, record));
+            self.finish_drain();
         }
     }
 }
@@ -383,7 +393,8 @@ impl SupervisorActor {
     /// Adds the requests since the last call to the hot keys of the proxy.
     pub(crate) fn report_hot_keys(&self) {
         let mut sampler = self.worker.stats.sampler.borrow_mut();
-        let (all, found) = (sampler.seen(), sampler.take());
+        let all = sampler.seen();
+        let found = sampler.take();
         if self.worker.settings.config.merge_hot_reads {
             self.worker.stats.hot_set.borrow_mut().add(&found, all);
         }
@@ -398,7 +409,8 @@ impl SupervisorActor {
         }
         let Link::Idle(idle) = std::mem::replace(&mut *link, Link::Ended) else { return None };
         self.worker.counters.clients_idle.sub(1);
-        let (worker, links) = (Rc::clone(&self.worker), Rc::clone(self.links.as_ref()?));
+        let worker = Rc::clone(&self.worker);
+        let links = Rc::clone(self.links.as_ref()?);
         let IdleClient { socket: io, slot } = *idle;
         let session = SessionActor::resume(worker, links, Rc::clone(&client.record), slot, io);
         let addr = SessionAddr::new(session, Actor::start);

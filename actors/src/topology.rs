@@ -118,7 +118,8 @@ pub enum FillError {
     Deadline(Duration),
     /// Servers would migrate slots in a cycle (O-1).
     #[error(
-        "the migration of slot {0} {refusal}: nothing was changed, wait until other slots have moved",
+        "the migration of slot {0} {refusal}: nothing was changed, wait until other slots \
+         have moved",
         refusal = CYCLE_REFUSAL
     )]
     Cycle(SlotId),
@@ -155,7 +156,7 @@ pub enum FillError {
     /// Placement rules cannot change during a migration.
     #[error("slot {0} migrates, nothing was changed: wait for the end of its move")]
     Migrating(SlotId),
-    /// A migration cannot begin while they change.
+    /// A migration cannot begin while the placement rules change.
     #[error("the placement rules are being changed, nothing was changed: see `placement list`")]
     RulesPending,
 }
@@ -246,7 +247,7 @@ enum Order {
 /// A waiting order with the channel for its result.
 type WaitingOrder = (Order, oneshot::Sender<Result<Filled, FillError>>);
 
-/// See the module.
+/// Owns the slot table of the proxy, and updates it on all workers together, one round at a time.
 pub struct TopologyActor {
     table: SlotTable,
     /// The epoch of the last round, including aborted ones (T-4).
@@ -268,13 +269,16 @@ pub struct TopologyActor {
 }
 
 impl TopologyActor {
-    /// The routers start with the same table.
+    /// Creates the actor with its first table. The routers start with the same table.
     #[must_use]
     pub fn new(table: SlotTable, timeout: Duration, log: Logger) -> Self {
         let epoch = table.epoch();
-        let (routers, waiting) = (Vec::new(), VecDeque::new());
+        let routers = Vec::new();
+        let waiting = VecDeque::new();
         let held = Arc::default();
-        let (is_filling, is_unsaved, save) = (false, false, None);
+        let is_filling = false;
+        let is_unsaved = false;
+        let save = None;
         let reversing = Reversing::default();
         Self {
             table,
@@ -428,7 +432,8 @@ impl TopologyActor {
             match Plan::of(&self.table, order) {
                 Ok(plan) if plan.changes_nothing() && !is_due => {
                     let lock = plan.lock.unwrap_or_default();
-                    let (epoch, held) = (self.table.epoch(), Duration::ZERO);
+                    let epoch = self.table.epoch();
+                    let held = Duration::ZERO;
                     let _ = answer.send(Ok(Filled { epoch, held, lock }));
                 }
                 Ok(plan) => self.begin_round(plan, answer, ctx),
@@ -462,8 +467,11 @@ impl TopologyActor {
         }
         let timeout = plan.give_up_after.unwrap_or(self.timeout).min(self.timeout);
         let round = Round { epoch: self.epoch, table, plan, answer };
-        let (me, routers) = (ctx.address(), self.routers.clone());
-        let (save, log, slots) = (self.save.clone(), self.log.clone(), Arc::clone(&self.held));
+        let me = ctx.address();
+        let routers = self.routers.clone();
+        let save = self.save.clone();
+        let log = self.log.clone();
+        let slots = Arc::clone(&self.held);
         let predecessor = self.predecessor.take();
         net::spawn(async move {
             if let Some(predecessor) = predecessor {

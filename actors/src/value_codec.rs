@@ -49,7 +49,8 @@ pub struct CompressionCounts {
     pub saved_bytes_total: Counter,
 }
 
-/// See the module. One per worker, if `compression` is not `off`.
+/// Compresses the values in requests, and expands those in replies. Each worker has one, unless
+/// `compression` is `off`.
 pub(crate) struct ValueCodec {
     algorithm: Algorithm,
     /// Values of at least this size are compressed.
@@ -140,7 +141,8 @@ impl ValueCodec {
         if stored.is_empty() && replacement.is_none() {
             return Change { request: None, is_replaced: false, read };
         }
-        let (mut request, mut spans) = (Vec::new(), Vec::with_capacity(args.len()));
+        let mut request = Vec::new();
+        let mut spans = Vec::with_capacity(args.len());
         encode::array_header(&mut request, args.len());
         let mut stored = stored.iter().peekable();
         let place = |position| u32::try_from(position).unwrap_or(u32::MAX);
@@ -192,7 +194,8 @@ impl ValueCodec {
             return write_length(&reply, out);
         }
         // The sizes are known before any value is expanded.
-        let (mut largest, mut sum) = (0, out.len());
+        let mut largest = 0;
+        let mut sum = out.len();
         for_each_part(values, &reply, &mut |part| {
             let len = match part {
                 Part::Value(element) => content(element).map_or(0, compression::expanded_len),

@@ -108,7 +108,7 @@ pub struct Shared {
     pub listen: SocketAddr,
     /// When the proxy started.
     pub started: Instant,
-    /// The same as a time of day.
+    /// When the proxy started, as a time of day.
     pub started_at: SystemTime,
     /// 40 random hex digits that identify this process, like the `run_id` of Redis.
     pub run_id: String,
@@ -273,7 +273,8 @@ impl Shared {
 
     /// Whether requests are parked that a failover may release.
     pub fn awaits_failover(&self) -> bool {
-        self.expected_primaries.has_holds() && self.sum(|it| it.requests_parked.value()) > 0
+        self.expected_primaries.has_holds()
+            && self.sum(|counters| counters.requests_parked.value()) > 0
     }
 
     /// The id of the next slow request.
@@ -393,7 +394,8 @@ impl Worker {
 
     /// The keys of an encoded request, or of all requests of a unit.
     pub(crate) fn keys_of(&self, mut frame: &[u8]) -> RequestKeys {
-        let (mut keys, mut spans) = (RequestKeys::default(), self.io.spans.take());
+        let mut keys = RequestKeys::default();
+        let mut spans = self.io.spans.take();
         let mut framer = RequestFramer::new(self.settings.request_limits());
         while let Ok(Framed::Request { len }) = framer.next(frame, &mut spans) {
             let args = Args::new(frame, &spans);

@@ -13,7 +13,7 @@ use resp::ReplyError;
 
 use super::{BackendConnActor, ForwardBatch};
 
-/// See the module.
+/// What a connection needs to convert the RESP2 replies of its server to RESP3.
 #[derive(Debug, Default)]
 pub(super) struct Conversion {
     /// The shapes of the replies to all requests in flight, in order.

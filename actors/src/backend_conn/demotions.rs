@@ -24,7 +24,6 @@ use routing::BackendAddr;
 use slog::{info, warn};
 use tokio::time::{Instant, sleep};
 
-use crate::redirects::demoted::Demotion;
 use crate::worker::Worker;
 
 /// The time between two checks of a server.
@@ -43,7 +42,10 @@ pub(crate) fn note_reply(worker: &Rc<Worker>, addr: &BackendAddr, reply: &[u8]) 
         // Only requests without keys are not redirected.
         return redirects.suspect();
     }
-    if !redirects.demotions.change(addr, |it| std::mem::replace(&mut it.is_checking, true)) {
+    let was_checking = redirects
+        .demotions
+        .change(addr, |demotion| std::mem::replace(&mut demotion.is_checking, true));
+    if !was_checking {
         net::spawn(check(Rc::clone(worker), addr.clone()));
     }
 }
@@ -59,7 +61,8 @@ fn is_refusal_of_replica(reply: &[u8]) -> bool {
 
 /// Checks an address until it leads to a primary, or has no slots any more.
 async fn check(worker: Rc<Worker>, addr: BackendAddr) {
-    let (demotions, mut replica_answers) = (&worker.shared.redirects.demotions, 0_u64);
+    let demotions = &worker.shared.redirects.demotions;
+    let mut replica_answers = 0_u64;
     while worker.servers.with_slots.borrow().contains(&addr) {
         let answer = match is_replica(&worker, &addr).await {
             // Not every user may execute INFO.
@@ -72,7 +75,10 @@ async fn check(worker: Rc<Worker>, addr: BackendAddr) {
                 info!(worker.log, "primary has refused a write, replacing its connections";
                     "backend" => %addr);
                 let replaced = Some(Instant::now());
-                demotions.change(&addr, |it| *it = Demotion { replaced, is_replica: false, ..*it });
+                demotions.change(&addr, |demotion| {
+                    demotion.replaced = replaced;
+                    demotion.is_replica = false;
+                });
                 sleep(CHECK_PERIOD).await;
                 break;
             }
@@ -81,14 +87,18 @@ async fn check(worker: Rc<Worker>, addr: BackendAddr) {
         }
         // During a failover, the first answer may come before the name or the slot table changes.
         if replica_answers > 1
-            && !demotions.change(&addr, |it| std::mem::replace(&mut it.is_replica, true))
+            && !demotions
+                .change(&addr, |demotion| std::mem::replace(&mut demotion.is_replica, true))
         {
             warn!(worker.log, "primary is a replica and refuses writes"; "backend" => %addr,
                 "hint" => "promote it, or give its address or its slots to the new primary");
         }
         sleep(CHECK_PERIOD).await;
     }
-    demotions.change(&addr, |it| (it.is_checking, it.is_replica) = (false, false));
+    demotions.change(&addr, |demotion| {
+        demotion.is_checking = false;
+        demotion.is_replica = false;
+    });
 }
 
 /// Whether a new connection reaches a replica.

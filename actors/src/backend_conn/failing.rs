@@ -81,9 +81,10 @@ impl BackendConnActor {
     pub(super) fn schedule_attempt(&mut self, ctx: &Context<Self>) {
         let now_ms = self.worker.clock.now_ms();
         let is_held = self.status.is_within_hold(now_ms);
-        let delay = match is_held && !self.status.is_ready() {
-            true => Some(Duration::ZERO),
-            false => self.backoff.next_delay_after_first(),
+        let delay = if is_held && !self.status.is_ready() {
+            Some(Duration::ZERO)
+        } else {
+            self.backoff.next_delay_after_first()
         };
         let Some(delay) = delay else {
             self.status.become_state(ConnState::Connecting);
@@ -150,7 +151,8 @@ impl BackendConnActor {
         let stamps = self.stamps_of(&run);
         let mut requests = SmallVec::from_slice(run.unanswered());
         // A lost connection does not say whether the other nodes of a cluster have the slot now.
-        let source = run.source.filter(|_| self.status.target.role == BackendRole::Replica);
+        let is_replica = self.status.target.role == BackendRole::Replica;
+        let source = if is_replica { run.source } else { None };
         let Some((data, parts)) = source else {
             self.fail(&reply_to, &requests, failure, stamps);
             return;
@@ -196,7 +198,8 @@ impl BackendConnActor {
 
     /// Reports that a primary does not serve a client.
     pub(super) fn note_refusal(&self, cause: &str) {
-        let (status, now_ms) = (&self.status, self.worker.clock.now_ms());
+        let status = &self.status;
+        let now_ms = self.worker.clock.now_ms();
         if status.target.role == BackendRole::Primary && now_ms >= status.next_refusal_ms.get() {
             status.next_refusal_ms.set(now_ms + REFUSAL_PERIOD_MS);
             self.worker.shared.refusals.note(
@@ -225,8 +228,8 @@ impl BackendConnActor {
         for request in requests.iter().filter(|request| request.redirections > 0) {
             report_answered(self, reply_to, request);
         }
-        let text = self.refusal.as_ref().filter(|_| failure == RequestFailure::BackendDown);
-        reply_to.send(Reply::Failed(RepliesFailed { failed, text: text.cloned(), stamps }));
+        let text = if failure == RequestFailure::BackendDown { self.refusal.clone() } else { None };
+        reply_to.send(Reply::Failed(RepliesFailed { failed, text, stamps }));
     }
 }
 

@@ -87,7 +87,7 @@ struct Gate {
     waiters: RefCell<Vec<Waiter>>,
     bytes: Cell<usize>,
     woken: Notify,
-    /// Its tasks, and those of them that run a confirmation.
+    /// The number of tasks of the gate. `busy` counts those that run a confirmation.
     confirmers: Cell<usize>,
     busy: Cell<usize>,
     pace: Pace,
@@ -148,7 +148,7 @@ struct Waiter {
 }
 
 impl Waiter {
-    /// What it counts against the limit of its gate.
+    /// The bytes that this waiter counts against the limit of its gate.
     fn counted_bytes(&self) -> usize {
         self.bytes.min(COUNTED_BYTES_MAX) + WAITER_BYTES
     }
@@ -172,7 +172,7 @@ pub(crate) fn hold(worker: &Rc<Worker>, server: &BackendAddr, bytes: usize, fini
         buffered.change(0, bytes);
     }
     let run_id =
-        worker.shared.in_sync.group_of(server).and_then(|it| it.run_ids.get(server).cloned());
+        worker.shared.in_sync.group_of(server).and_then(|group| group.run_ids.get(server).cloned());
     let mut gates = worker.servers.gates.by_origin.borrow_mut();
     let origin = (server.clone(), run_id);
     let gate = gates.entry(origin.clone()).or_default();

@@ -35,7 +35,7 @@ use crate::message::request::ForwardRequest;
 pub(super) struct Run<S> {
     /// The recipient of the replies; `None` for requests of the connection itself (keepalive).
     pub(super) reply_to: Option<S>,
-    /// In the order in which they were written.
+    /// The requests, in the order in which they were written.
     pub(super) requests: SmallVec<[ForwardRequest; 1]>,
     /// The number of answered requests.
     answered: usize,
@@ -50,7 +50,7 @@ pub(super) struct Run<S> {
     pub(super) source: Option<(Bytes, Bytes)>,
     /// Each script was written between MULTI and EXEC.
     pub(super) has_transactions: bool,
-    /// It was checked, and has no write that needs a confirmation.
+    /// The run was checked, and has no write that needs a confirmation.
     pub(super) only_reads: bool,
 }
 
@@ -97,7 +97,7 @@ enum Entry<S> {
     Fence(#[expect(dead_code, reason = "held for its drop")] FenceToken),
 }
 
-/// See the module.
+/// The requests of a connection that await their replies, in order. `S` receives the replies.
 #[derive(Debug)]
 pub(super) struct InFlight<S> {
     entries: VecDeque<Entry<S>>,
@@ -275,7 +275,7 @@ impl<S> InFlight<S> {
         }
     }
 
-    /// INVARIANT B-3.
+    /// Drops the fences that no request precedes any more (INVARIANT B-3).
     fn drop_passed_fences(&mut self) {
         while let Some(Entry::Fence(_)) = self.entries.front() {
             self.entries.pop_front();

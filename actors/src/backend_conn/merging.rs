@@ -23,7 +23,8 @@ use super::{BackendConnActor, BackendRole, Before, ForwardBatch, ForwardRequest}
 use crate::message::reply::{Reader, ReplyTo, SentRead};
 use crate::worker::Worker;
 
-/// With one, each read would wait for half a round trip even if its server is idle.
+/// The most equal reads in flight. With only one, each read would wait for half a round trip even
+/// if its server is idle.
 const SENT_MAX: usize = 2;
 
 const READS_MAX: usize = 64;
@@ -34,7 +35,7 @@ const REPLY_BYTES_MAX: usize = 8 << 20;
 /// What a request means for the merging.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// It can share its reply.
+    /// A read of a hot key, which can share its reply.
     Hot,
     /// Any other read of one key.
     Read,
@@ -46,9 +47,9 @@ struct HotRead {
     bytes: Bytes,
     /// Its position in `bytes`, its slot, and the class of its readers: they must use the same queue as before.
     request: ForwardRequest,
-    /// Those that wait.
+    /// The readers that wait for the read to be sent.
     readers: Vec<Reader>,
-    /// The ids of their clients, sorted: every other read searches them.
+    /// The ids of the clients in `readers`, sorted: every other read searches them.
     clients: Vec<usize>,
     /// The sum of their expected replies.
     reply_bytes: usize,
@@ -113,8 +114,13 @@ impl HotRead {
         self.sent.push(sent);
         self.clients.clear();
         self.reply_bytes = 0;
-        let (data, parts, requests) = (self.bytes.clone(), Bytes::new(), smallvec![request]);
-        Some(ForwardBatch { reply_to, data, parts, requests, before: Before::Nothing })
+        Some(ForwardBatch {
+            reply_to,
+            data: self.bytes.clone(),
+            parts: Bytes::new(),
+            requests: smallvec![request],
+            before: Before::Nothing,
+        })
     }
 }
 
@@ -207,16 +213,20 @@ fn send_before(
             continue;
         }
         if !batch.requests.is_empty() {
-            let (reply_to, data, parts) =
-                (batch.reply_to.clone(), batch.data.clone(), batch.parts.clone());
-            let (requests, before) = (take(&mut batch.requests), Before::Nothing);
-            offer(conn, ForwardBatch { reply_to, data, parts, requests, before });
+            let earlier = ForwardBatch {
+                reply_to: batch.reply_to.clone(),
+                data: batch.data.clone(),
+                parts: batch.parts.clone(),
+                requests: take(&mut batch.requests),
+                before: Before::Nothing,
+            };
+            offer(conn, earlier);
         }
         send(conn, index);
     }
 }
 
-/// Returns whether it had readers.
+/// Sends the hot read with this index for all its waiting readers. Returns whether it had any.
 fn send(conn: &mut BackendConnActor, index: usize) -> bool {
     let Some(batch) = conn.hot_reads.0.get_mut(index).and_then(HotRead::take_batch) else {
         return false;

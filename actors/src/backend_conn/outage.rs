@@ -15,9 +15,10 @@ pub(crate) const SILENCE_MS: u64 = 1000;
 /// What a connection knows about the successor of its server.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Successor {
-    /// A dashboard names one at the moment.
+    /// A dashboard names a successor at the moment.
     exists: bool,
-    /// It has ever named one. Since then, the connection keeps the bytes of its requests until their replies arrive.
+    /// A dashboard has named a successor at least once. Since then, the connection keeps the bytes
+    /// of its requests until their replies arrive.
     pub(super) keeps_requests: bool,
 }
 

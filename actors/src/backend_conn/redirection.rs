@@ -73,11 +73,11 @@ pub(crate) struct ScriptError {
 /// Why a request goes back to the router.
 #[derive(Debug)]
 pub(crate) enum Elsewhere {
-    /// A replica has not served it: it is sent to the primary.
+    /// A replica has not served the request, so it is sent to the primary.
     Primary,
-    /// A node of a cluster has redirected it.
+    /// A node of a cluster has redirected the request.
     Node(Box<Refusal>),
-    /// It was redirected before, and has its reply. Only the router needs to know.
+    /// The request was redirected before, and has its reply. Only the router needs to know.
     Answered,
 }
 
@@ -173,7 +173,8 @@ pub(super) fn redirect_readers(
     refusal: &Refusal,
 ) {
     let Some((run, request)) = conn.in_flight.front() else { return };
-    let (keys, slot) = (keys(conn, run, request), request.slot);
+    let keys = keys(conn, run, request);
+    let slot = request.slot;
     for own in separated(batch) {
         let refusal = Refusal {
             redirection: refusal.redirection.clone(),
@@ -236,14 +237,15 @@ pub(super) fn read_transaction(conn: &mut BackendConnActor, rest: &[u8]) -> Resu
     {
         return conn.replies.unit.read(more_replies, rest);
     }
-    let front = front.filter(|(run, it)| run.has_transactions && it.is_script);
+    let front = front.filter(|(run, request)| run.has_transactions && request.is_script);
     let is_check = front.is_some_and(|(run, _)| run.reply_to.is_none());
     if front.is_none() && conn.replies.stage != Stage::Aborted {
         return Ok(Next::Reply);
     }
     let was_known = conn.replies.stage.origin().is_some();
     let next = conn.replies.stage.read(rest);
-    match conn.replies.stage.origin().filter(|_| !was_known) {
+    let new_origin = if was_known { None } else { conn.replies.stage.origin() };
+    match new_origin {
         Some(Origin::Script) if is_check => conn.transactions = Support::Accepted,
         Some(_) if is_check => log_refused_transaction(conn, rest),
         Some(Origin::Unknown) => conn.transactions.note_refusal(),
@@ -315,7 +317,10 @@ fn load_scripts(conn: &mut BackendConnActor, batch: &ForwardBatch) {
     let worker = Rc::clone(&conn.worker);
     for request in &batch.requests {
         let known = worker.with_args(request.bytes(&batch.data, &batch.parts), |args| {
-            worker.commands.lookup(args.get(0)?).filter(|it| it.policy() == Policy::EvalSha)?;
+            worker
+                .commands
+                .lookup(args.get(0)?)
+                .filter(|command| command.policy() == Policy::EvalSha)?;
             let conn_index = conn.status.target.mode.conn_index(batch.class());
             Some(worker.servers.scripts.check(
                 &worker.shared.scripts,
@@ -345,7 +350,7 @@ pub(super) fn note_executed(
     let Some(reply_to) = &run.reply_to else { return };
     // A redirected request is older than all refused ones.
     for request in requests.iter().filter(|request| request.redirections == 0) {
-        for client in reply_to.readers().iter().map(|it| &it.reply_to).chain([reply_to]) {
+        for client in reply_to.readers().iter().map(|reader| &reader.reply_to).chain([reply_to]) {
             conn.refused.note_executed((client.id(), request.slot), || keys(conn, run, request));
         }
     }

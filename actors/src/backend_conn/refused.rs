@@ -30,7 +30,8 @@ impl Overtaken {
     }
 }
 
-/// See the module. By client and slot; without a slot if every later request overtakes.
+/// The refused requests of a connection, by client and slot. A request has no slot here if every
+/// later request overtakes it.
 #[derive(Debug, Default)]
 pub(super) struct Refused(HashMap<(usize, Option<SlotId>), Vec<Watched>>);
 

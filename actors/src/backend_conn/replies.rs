@@ -139,7 +139,8 @@ impl BackendConnActor {
 
     fn take_replies(&mut self, data: &Bytes) -> Result<(), Loss> {
         let mut collected = Collected::default();
-        let (mut start, mut position) = (0, std::mem::take(&mut self.replies.scanned));
+        let mut start = 0;
+        let mut position = std::mem::take(&mut self.replies.scanned);
         let result = self.find_replies(data, &mut start, &mut position, &mut collected);
         self.flush_collected(data, &mut collected);
         if result.is_ok() {
@@ -377,7 +378,10 @@ fn take_short(
     collected: &mut Collected,
 ) -> usize {
     let is_plain = conn.conversion.is_none() && !conn.checks_misses && conn.refused.is_empty();
-    let Some(run) = conn.in_flight.front_run().filter(|_| is_plain) else { return 0 };
+    if !is_plain {
+        return 0;
+    }
+    let Some(run) = conn.in_flight.front_run() else { return 0 };
     if run.has_transactions || conn.replies.stage != Stage::Multi {
         return 0;
     }
@@ -389,14 +393,21 @@ fn take_short(
             collected.replies = conn.worker.io.spares.replies.take_for_batch(requests.len());
         }
     }
-    let (mut rest, mut count) = (data.get(start..).unwrap_or_default(), 0);
+    let mut rest = data.get(start..).unwrap_or_default();
+    let mut count = 0;
     for request in requests {
         let is_simple = request.more_replies == 0 && request.redirections == 0;
         let len = resp::reply::short_len(rest).or_else(|| resp::reply::short_array_len(rest));
-        let Some(len) = len.filter(|_| is_simple) else { break };
-        let (ticket, part, piece) = (request.ticket, request.part, Piece::Whole);
-        let short = u32::try_from(len).unwrap_or(u32::MAX);
-        collected.replies.push(ReplySpan { ticket, part, piece, len: short });
+        let Some(len) = len else { break };
+        if !is_simple {
+            break;
+        }
+        collected.replies.push(ReplySpan {
+            ticket: request.ticket,
+            part: request.part,
+            piece: Piece::Whole,
+            len: u32::try_from(len).unwrap_or(u32::MAX),
+        });
         rest = rest.get(len..).unwrap_or_default();
         count += 1;
     }

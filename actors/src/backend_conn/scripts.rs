@@ -38,10 +38,10 @@ const LINE_BYTES_MAX: usize = 4096;
 /// Whether a node accepts transactions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Support {
-    /// As far as the connection knows.
+    /// The node accepts transactions, as far as the connection knows.
     #[default]
     Accepted,
-    /// It has refused one. The next check is due at this time.
+    /// The node has refused a transaction. The next check is due at this time.
     Refused { check_ms: u64 },
     /// It does not know EXEC, so a check would leave the connection in a transaction.
     Missing,
@@ -90,7 +90,7 @@ pub(super) enum Origin {
     Queueing,
     /// The node, which has refused EXEC.
     Exec,
-    /// One of them: the node has refused MULTI.
+    /// The script or the node. The node has refused MULTI, so the reply does not show which.
     Unknown,
 }
 
@@ -103,7 +103,7 @@ pub(super) enum Next {
     Replace(usize, Bytes),
     /// Wait for more.
     Incomplete,
-    /// Read them as a reply or a push message.
+    /// Read the bytes as a reply or a push message.
     Reply,
 }
 

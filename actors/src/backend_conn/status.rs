@@ -126,7 +126,7 @@ pub struct BackendStatus {
 #[derive(Debug)]
 pub(crate) struct ConnStatus {
     pub(crate) target: Target,
-    /// Only for a replica of a Redis Cluster.
+    /// The time until which a replica of a Redis Cluster may serve reads. `None` for other servers.
     lease: Option<Arc<Lease>>,
     state: Cell<ConnState>,
     /// The backend has not replied for some seconds. It still gets requests.

@@ -20,7 +20,7 @@ use crate::message::reply::Piece;
 use crate::tracking::{Selection, TrackingClient, TrackingOptions};
 use crate::worker::{Shared, Worker};
 
-/// See the module.
+/// The state with which a connection passes messages about changed keys on to its tracking client.
 pub(super) struct Tracking {
     client: Rc<TrackingClient>,
     /// The beginning of a message.

@@ -27,8 +27,9 @@ impl BackendConnActor {
     /// Refuses the writes of a batch if they could not be confirmed. Returns whether only reads are left.
     #[inline(never)]
     pub(super) fn screen(&self, batch: &mut ForwardBatch) -> bool {
-        let is_write =
-            |it: &ForwardRequest| may_write(&self.worker, it.bytes(&batch.data, &batch.parts));
+        let is_write = |request: &ForwardRequest| {
+            may_write(&self.worker, request.bytes(&batch.data, &batch.parts))
+        };
         if !batch.requests.iter().any(is_write) {
             return true;
         }
@@ -64,10 +65,8 @@ impl BackendConnActor {
     pub(super) fn hold(&self, reply_to: &ReplyTo, mut batch: ReplyBatch) {
         let bytes = self.pieces.bytes.take() + batch.data.len() + size_of_val(&batch.replies[..]);
         let limit = self.worker.settings.config.session_output_bytes_max;
-        let (fits, is_open) = (
-            limit == 0 || bytes <= limit,
-            batch.replies.last().is_some_and(|it| it.piece == Piece::More),
-        );
+        let fits = limit == 0 || bytes <= limit;
+        let is_open = batch.replies.last().is_some_and(|reply| reply.piece == Piece::More);
         // A slice would keep the whole buffer of its read.
         batch.data = if fits { Bytes::copy_from_slice(&batch.data) } else { Bytes::new() };
         self.pieces.batches.borrow_mut().push(batch);
@@ -82,7 +81,8 @@ impl BackendConnActor {
                 "session_output_bytes_max",
             );
         }
-        let (batches, reply_to) = (self.pieces.batches.take(), reply_to.clone());
+        let batches = self.pieces.batches.take();
+        let reply_to = reply_to.clone();
         let worker = Rc::clone(&self.worker);
         let finish = move |result: Result<(), Unconfirmed>| match result {
             Ok(()) if fits => batches.into_iter().for_each(|one| reply_to.send(Reply::Batch(one))),

@@ -29,7 +29,7 @@ pub(crate) struct RecordingOptions {
     pub(crate) slots: BTreeSet<u16>,
 }
 
-/// See the module.
+/// The keys that have caused the most load since HOTKEYS START.
 #[derive(Debug)]
 pub(crate) struct Recording {
     pub(crate) options: RecordingOptions,

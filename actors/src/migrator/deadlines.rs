@@ -33,7 +33,10 @@ impl AskedDeadlines {
         let deadlines = Self { replies: Rc::default(), asked: Instant::now() };
         let source = migrator.sources.get(&lane.migration.source);
         let lacks_command = matches!(source, Some(Source::Known(known)) if known.lacks_deadlines);
-        for key in keys.iter().filter(|_| !lacks_command && lane.method == MoveMethod::Migrate) {
+        if lacks_command || lane.method != MoveMethod::Migrate {
+            return deadlines;
+        }
+        for key in keys {
             let mut request = Vec::new();
             resp::encode::request(&mut request, &[Deadlines::COMMAND.as_bytes(), &key.1]);
             let command = SourceCommand::Deadline(deadlines.clone(), key.clone());
@@ -53,7 +56,10 @@ impl AskedDeadlines {
         let decoded = MoveReply::decode(sent.lane.method, reply);
         let has_arrivals = matches!(decoded, MoveReply::Released | MoveReply::TargetHasKey);
         let correction = self.replies.borrow().correction(self.asked.elapsed());
-        let Some(request) = correction.filter(|_| has_arrivals) else {
+        if !has_arrivals {
+            return migrator.take_move_reply(sent, reply);
+        }
+        let Some(request) = correction else {
             return migrator.take_move_reply(sent, reply);
         };
         let migration = Arc::clone(&sent.lane.migration);

@@ -24,7 +24,8 @@ use super::{MigratorActor, Side};
 use crate::backend_conn::gate;
 use crate::message::client_error::RequestFailure;
 
-/// A stalled replica must not block the update that removes it.
+/// How long a drain waits for a confirmation. A stalled replica must not block the update that
+/// removes it.
 const DRAIN_PATIENCE_MS: u64 = 500;
 
 /// Keys between their copy and their release. They count as waiting requests, so no UNLINK follows an update of their slots (N-5).
@@ -39,7 +40,7 @@ pub(super) struct Release {
 #[derive(Default)]
 pub(super) struct Confirmations {
     pub(super) reply_to: Option<Recipient<Confirmed>>,
-    /// Each with the time at which it began to wait.
+    /// The releases by their number, each with the time at which it began to wait.
     open: BTreeMap<u64, (Release, u64)>,
     next: u64,
 }
@@ -67,8 +68,8 @@ impl Handler<Confirmed> for MigratorActor {
                     &mut request,
                     &Vec::from_iter([&b"UNLINK"[..]].into_iter().chain(names)),
                 );
-                let (migration, database) =
-                    (Arc::clone(&release.lane.migration), release.lane.database);
+                let migration = Arc::clone(&release.lane.migration);
+                let database = release.lane.database;
                 self.send_command(
                     &migration,
                     database,
@@ -92,7 +93,7 @@ impl MigratorActor {
         // The slot of any other key may have been updated.
         let is_open = |key: &Key| {
             let waiting = self.queues.first(key).and_then(|id| self.queues.payload(id));
-            waiting.is_some_and(|it| it.migration == lane.migration)
+            waiting.is_some_and(|waiting| waiting.migration == lane.migration)
                 && self.queues.state(key) != Some(KeyState::Released)
         };
         let keys = Keys::from_iter(keys.into_iter().filter(is_open));
@@ -109,7 +110,8 @@ impl MigratorActor {
     #[expect(clippy::disallowed_methods, reason = "BOUND: one per open release")]
     pub(super) fn confirm(&mut self, release: Release, side: Side) {
         let Some(reply_to) = self.confirmations.reply_to.clone() else { return };
-        let (number, migration) = (self.confirmations.next, &release.lane.migration);
+        let number = self.confirmations.next;
+        let migration = &release.lane.migration;
         self.confirmations.next += 1;
         let server = if side == Side::Source { &migration.source } else { &migration.target };
         let bytes = release.keys.iter().map(|key| size_of_val(key) + key.1.len()).sum();
@@ -129,7 +131,7 @@ impl MigratorActor {
         keys.iter().for_each(|key| self.queues.set_state(key, KeyState::Unconfirmed));
         let is_refused = [&lane.migration.source, &lane.migration.target]
             .into_iter()
-            .any(|it| self.worker.shared.in_sync.refuses_writes(it));
+            .any(|server| self.worker.shared.in_sync.refuses_writes(server));
         let failure =
             if is_refused { RequestFailure::NoReplicas } else { RequestFailure::MoveFailed };
         let may_repeat = !is_refused && self.drains.is_empty();

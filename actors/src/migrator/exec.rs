@@ -40,7 +40,8 @@ impl MigratorActor {
         };
         waiting.is_executing = true;
         waiting.tries += 1;
-        let (frame, migration) = (waiting.frame.clone(), waiting.migration.clone());
+        let frame = waiting.frame.clone();
+        let migration = waiting.migration.clone();
         let Some((database, key)) = self.queues.keys(id).first().cloned() else {
             return;
         };

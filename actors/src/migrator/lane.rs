@@ -44,13 +44,13 @@ pub(super) enum TargetState {
     Unknown,
     /// A check is in flight.
     Asked { sent_ms: u64 },
-    /// It accepts keys.
+    /// The target accepts keys.
     Open { until_ms: u64, is_for_one_move: bool },
-    /// It serves requests, but no keys can move to it, for this reason.
+    /// The target serves requests, but no keys can move to it. `text` is the reason.
     Closed { until_ms: u64, text: String },
 }
 
-/// See the module.
+/// The keys that wait to move from one source to one target, and the state of their moves.
 #[derive(Debug, Default)]
 pub(super) struct Lane {
     waiting: VecDeque<Key>,

@@ -34,16 +34,16 @@ pub(super) struct EntryId(u64);
 /// The state of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum KeyState {
-    /// The source may have it. No command for it was sent.
+    /// The source may have the key. No command for it was sent.
     Unrequested,
-    /// It waits in a lane or is being moved.
+    /// The key waits in a lane or is being moved.
     Requested,
     /// The target has its value, and replicas have to confirm the move (`durable.rs`). The id identifies the latest
     /// release of the key: requests from this one on have entered after it began.
     Copied(EntryId),
-    /// They did not confirm it. The next request begins again.
+    /// The replicas did not confirm the move. The next request begins it again.
     Unconfirmed,
-    /// The source does not have it, and does not get it again.
+    /// The source does not have the key, and does not get it again.
     Released,
 }
 
@@ -59,7 +59,7 @@ struct Entry<P> {
     payload: P,
 }
 
-/// See the module. `P` is the payload of a request.
+/// The requests that wait for moving keys, in one queue per key. `P` is the payload of a request.
 #[derive(Debug)]
 pub(super) struct KeyQueues<P> {
     queues: HashMap<Key, KeyQueue>,

@@ -139,7 +139,8 @@ impl MigratorActor {
         let Some(waiting) = self.queues.payload(id) else {
             return false;
         };
-        let (migration, method) = (Arc::clone(&waiting.migration), waiting.method);
+        let migration = Arc::clone(&waiting.migration);
+        let method = waiting.method;
         let now_ms = self.worker.clock.now_ms();
         let mut missing = self.queues.keys(id).to_vec();
         missing.retain(|key| {
@@ -188,7 +189,8 @@ impl MigratorActor {
             let copies = self.worker.shared.in_sync.is_on();
             let request = encode_move(&self.worker.settings, &lane_id, &keys, has_user, copies);
             let sent_ms = self.worker.clock.now_ms();
-            let (migration, database) = (Arc::clone(&lane_id.migration), lane_id.database);
+            let migration = Arc::clone(&lane_id.migration);
+            let database = lane_id.database;
             let deadlines = AskedDeadlines::ask(self, &lane_id, &keys);
             let sent = SentMove { lane: lane_id.clone(), keys, sent_ms, copies };
             let command = SourceCommand::Move { sent, deadlines, _turn: turn };
@@ -201,9 +203,10 @@ impl MigratorActor {
 
     /// The turn for the next move of a lane; `None` if the lane has nothing to move or must wait.
     fn turn(&mut self, id: &LaneId) -> Option<MoveTurn> {
-        let (lane, turn_to) = (self.lanes.get_mut(id)?, self.turn_to.as_ref()?);
-        let (source, target) = (id.migration.source.clone(), id.migration.target.clone());
-        let direction = Direction { source, target };
+        let lane = self.lanes.get_mut(id)?;
+        let turn_to = self.turn_to.as_ref()?;
+        let direction =
+            Direction { source: id.migration.source.clone(), target: id.migration.target.clone() };
         let turns = &self.worker.shared.move_turns;
         if !lane.is_ready(id.method) {
             if std::mem::take(&mut lane.waits_for_turn) {
@@ -239,7 +242,8 @@ impl MigratorActor {
         self.commands.insert(number, command);
         let len = u32::try_from(request.len()).unwrap_or(u32::MAX);
         let forward = ForwardRequest::for_backend(Ticket::from_number(number), len);
-        let (data, parts) = (Bytes::from(request), Bytes::new());
+        let data = Bytes::from(request);
+        let parts = Bytes::new();
         let batch = ForwardBatch {
             reply_to,
             data,
@@ -390,8 +394,10 @@ impl MigratorActor {
                 let mut failed = keys;
                 if is_early && method == MoveMethod::Migrate {
                     // The target does not hang. It closes the connection for a key that is too large, for example.
-                    let (until_ms, text) = (now_ms + MOVE_PAUSE_MS, text.clone());
-                    lane.target = TargetState::Closed { until_ms, text };
+                    lane.target = TargetState::Closed {
+                        until_ms: now_ms + MOVE_PAUSE_MS,
+                        text: text.clone(),
+                    };
                 } else {
                     lane.target = TargetState::Unknown;
                     failed.extend(lane.pause(now_ms, now_ms.saturating_sub(sent_ms), &text));
@@ -423,7 +429,8 @@ impl MigratorActor {
         }
         let mut request = Vec::new();
         resp::encode::request(&mut request, &[b"UNLINK", &key.1]);
-        let (migration, database) = (Arc::clone(&lane_id.migration), lane_id.database);
+        let migration = Arc::clone(&lane_id.migration);
+        let database = lane_id.database;
         let command = SourceCommand::Delete { lane: lane_id.clone(), key };
         self.send_command(&migration, database, request, command);
     }

@@ -97,7 +97,8 @@ pub(super) fn expire_target_checks(migrator: &mut MigratorActor) {
 fn pause_for_target(migrator: &mut MigratorActor, id: LaneId) {
     let failed = migrator.lanes.entry(&id).pause(migrator.worker.clock.now_ms(), 0, SILENT);
     if !failed.is_empty() {
-        warn!(migrator.worker.log, "keys not moved: the target does not answer, or lacks their database";
+        warn!(migrator.worker.log,
+            "keys not moved: the target does not answer, or lacks their database";
             "target" => %id.migration.target, "database" => id.database,
             "worker" => migrator.worker.index, "keys" => failed.len());
     }
@@ -127,9 +128,10 @@ pub(super) fn take_look_up_reply(
     let lane = migrator.lanes.entry(&id);
     lane.end_command();
     if reply.starts_with(b":0\r") {
-        match migrator.worker.shared.in_sync.is_on() {
-            true => migrator.begin_release(&id, keys, super::Side::Source),
-            false => migrator.release_keys(&keys),
+        if migrator.worker.shared.in_sync.is_on() {
+            migrator.begin_release(&id, keys, super::Side::Source);
+        } else {
+            migrator.release_keys(&keys);
         }
     } else if keys.len() > 1 {
         lane.add_single(keys);

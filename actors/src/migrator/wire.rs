@@ -96,10 +96,14 @@ pub(super) fn migrate(migrate: &Migrate<'_>, keys: &[Key]) -> Vec<u8> {
 
 /// `SLOTSMGRTTAGONE`: moves a key and all keys with the same tag.
 pub(super) fn tag_one(target: &BackendAddr, timeout: Duration, key: &[u8]) -> Vec<u8> {
-    let (port, timeout) = (target.port().to_string(), timeout.as_millis().to_string());
-    let (host, timeout) = (target.host().as_bytes(), timeout.as_bytes());
+    let host = target.host().as_bytes();
+    let port = target.port().to_string();
+    let timeout_ms = timeout.as_millis().to_string();
     let mut out = Vec::new();
-    encode::request(&mut out, &[b"SLOTSMGRTTAGONE", host, port.as_bytes(), timeout, key]);
+    encode::request(
+        &mut out,
+        &[b"SLOTSMGRTTAGONE", host, port.as_bytes(), timeout_ms.as_bytes(), key],
+    );
     out
 }
 

@@ -32,15 +32,15 @@ pub(crate) struct QueryServerInfo;
 /// The answer to [`QueryServerInfo`].
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ServersAnswer {
-    /// The same for all queries of one round.
+    /// The INFO of the primaries. All queries of one round share it.
     pub(crate) servers: Arc<ServersReport>,
     pub(crate) rates: Rates,
 }
 
-/// See the module.
+/// Asks the primaries for their INFO, in one round for all queries that wait.
 pub struct ServerInfoActor {
     shared: Arc<Shared>,
-    /// `None` while they are being asked.
+    /// The connections to the primaries; `None` while a round uses them.
     servers: Option<Servers>,
     /// Queries for the next round.
     waiting: Vec<oneshot::Sender<ServersAnswer>>,
@@ -53,13 +53,17 @@ impl ServerInfoActor {
     #[must_use]
     pub fn new(shared: Arc<Shared>, topology: Addr<TopologyActor>) -> Self {
         let servers = Servers::new(Arc::clone(&shared.settings), topology);
-        let (last_sample, rates) = (Sample::now(&shared), Rates::default());
+        let last_sample = Sample::now(&shared);
+        let rates = Rates::default();
         Self { shared, servers: Some(servers), waiting: Vec::new(), last_sample, rates }
     }
 
     /// Starts a round if none is in progress and a query waits.
     fn ask_servers(&mut self, ctx: &mut Context<Self>) {
-        let Some(servers) = self.servers.take_if(|_| !self.waiting.is_empty()) else {
+        if self.waiting.is_empty() {
+            return;
+        }
+        let Some(servers) = self.servers.take() else {
             return;
         };
         let waiting = std::mem::take(&mut self.waiting);

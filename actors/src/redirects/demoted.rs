@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use routing::BackendAddr;
 use tokio::time::Instant;
 
-/// See the module.
+/// The primaries that have refused writes or whose connections are outdated, for all workers.
 #[derive(Debug, Default)]
 pub(crate) struct Demotions {
     has_entries: AtomicBool,
@@ -44,7 +44,7 @@ impl Demotions {
 
     /// Lets all workers replace their current connections to a primary.
     pub(crate) fn outdate(&self, addr: &BackendAddr) {
-        self.change(addr, |it| it.replaced = Some(Instant::now()));
+        self.change(addr, |demotion| demotion.replaced = Some(Instant::now()));
     }
 
     pub(crate) fn change<T>(

@@ -59,7 +59,9 @@ impl NodeView {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        let (mut own, mut others, mut no_targets) = (None::<Node>, Vec::new(), Vec::new());
+        let mut own: Option<Node> = None;
+        let mut others = Vec::new();
+        let mut no_targets = Vec::new();
         for line in text.lines() {
             let words: Vec<&str> = line.split_ascii_whitespace().collect();
             let [id, _, flags, _, _, _, epoch, _, slots @ ..] = &words[..] else { continue };

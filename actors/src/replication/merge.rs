@@ -23,10 +23,10 @@ use thiserror::Error;
 /// The servers have sent commands that cannot be merged. The replica has to load a new snapshot.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub(super) enum Conflict {
-    /// They were flushed in different order, or within a transaction.
+    /// The servers were flushed in different order, or within a transaction.
     #[error("the servers were flushed in different order, or only some of them")]
     Flush,
-    /// It would also swap the databases of the other servers.
+    /// A server has executed SWAPDB, which would also swap the databases of the other servers.
     #[error("a server has executed SWAPDB, which concerns the keys of all servers")]
     SwapDb,
 }
@@ -40,7 +40,7 @@ struct Source {
     flush: Option<Bytes>,
 }
 
-/// See the module.
+/// Merges the replication streams of several servers into one stream for a replica.
 #[derive(Debug)]
 pub(super) struct Merge {
     sources: Vec<Source>,

@@ -25,7 +25,7 @@ use crate::servers::Servers;
 
 const SYNC: &[u8] = b"*1\r\n$4\r\nSYNC\r\n";
 
-/// See the module.
+/// The replication connection to one of the servers whose data is merged.
 pub(super) struct Source<'s> {
     pub(super) keys: OwnKeys<'s>,
     io: Socket,

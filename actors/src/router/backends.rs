@@ -26,7 +26,7 @@ use crate::worker::Worker;
 /// A connection and its status.
 pub(super) struct Conn {
     pub(super) addr: Addr<BackendConnActor>,
-    /// For its requests.
+    /// The queue through which the connection gets its requests.
     pub(super) batches: Rc<LocalQueue<ForwardBatch>>,
     pub(super) status: Rc<ConnStatus>,
 }
@@ -35,9 +35,9 @@ pub(super) struct Conn {
 struct Backend {
     addr: BackendAddr,
     role: BackendRole,
-    /// In the order of [`ConnMode::conn_index`].
+    /// The shared connections, in the order of [`ConnMode::conn_index`].
     conns: Vec<Option<Conn>>,
-    /// Those of clients that have enabled tracking.
+    /// The connections of clients that have enabled tracking.
     tracking: Vec<Conn>,
 }
 
@@ -71,7 +71,7 @@ impl Backend {
 
 #[derive(Default)]
 pub(super) struct Backends {
-    /// By index; `None` if the index is free.
+    /// The backends by their index; `None` if the index is free.
     list: Vec<Option<Backend>>,
     indices: HashMap<(BackendAddr, BackendRole), BackendIndex>,
 }
@@ -131,7 +131,8 @@ impl Backends {
             let lease = has_lease.then(|| worker.shared.replica_leases.of(&target.addr));
             let status = Rc::new(ConnStatus::new(target).with_lease(lease));
             let batches = Rc::new(LocalQueue::default());
-            let (worker, retry_to) = (Rc::clone(worker), retry_to.clone());
+            let worker = Rc::clone(worker);
+            let retry_to = retry_to.clone();
             let actor =
                 BackendConnActor::new(worker, retry_to, Rc::clone(&status), Rc::clone(&batches));
             Conn { addr: actor.start(), batches, status }

@@ -48,9 +48,13 @@ impl BatchContext {
 
     /// Some of the requests, for one connection.
     pub(super) fn to_forward(&self, requests: SmallVec<[ForwardRequest; 1]>) -> ForwardBatch {
-        let (reply_to, data, parts) =
-            (self.reply_to.clone(), self.data.clone(), self.parts.clone());
-        ForwardBatch { reply_to, data, parts, requests, before: self.before() }
+        ForwardBatch {
+            reply_to: self.reply_to.clone(),
+            data: self.data.clone(),
+            parts: self.parts.clone(),
+            requests,
+            before: self.before(),
+        }
     }
 
     /// The last requests, for one connection.

@@ -124,9 +124,10 @@ impl RouterActor {
         self.is_lease_over = self.worker.shared.lease.is_over(self.worker.clock.now_us());
         if was_over != self.is_lease_over {
             self.publish_holding();
-            match was_over {
-                true => self.release(),
-                false => self.reservations.end_all(),
+            if was_over {
+                self.release();
+            } else {
+                self.reservations.end_all();
             }
         }
     }
@@ -147,9 +148,10 @@ impl RouterActor {
             limit_ms += self.worker.shared.expected_primaries.longest_hold_ms();
         }
         let before_ms = self.worker.clock.now_ms().saturating_sub(limit_ms);
-        let failure = match self.is_lease_over {
-            true => RequestFailure::CoordinatorLost,
-            false => RequestFailure::HeldTooLong,
+        let failure = if self.is_lease_over {
+            RequestFailure::CoordinatorLost
+        } else {
+            RequestFailure::HeldTooLong
         };
         for parked in self.parking.take_before(before_ms, ReplyTo::id) {
             let mut batch = BatchContext::new(parked.session, parked.mode, parked.frame);

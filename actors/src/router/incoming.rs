@@ -55,18 +55,16 @@ fn route_batch(router: &mut RouterActor, batch: RouteBatch) {
     router.check_lease();
     // A client without pipelining needs no lists by backend.
     if let [request] = &batch.requests[..]
-        && let Some(route) = direct_route(router, request).filter(|_| is_direct(router))
+        && let Some(route) = direct_route(router, request)
+        && is_direct(router)
         && !batch.mode.is_marked
     {
         let backend = router.choose(route, batch.mode, request.access);
         let requests = SmallVec::from_buf([request.to_forward()]);
         let RouteBatch { reply_to, mode, data, .. } = batch;
-        let (parts, before) = (Bytes::new(), Before::Nothing);
-        return router.send(
-            backend,
-            mode,
-            ForwardBatch { reply_to, data, parts, requests, before },
-        );
+        let forward =
+            ForwardBatch { reply_to, data, parts: Bytes::new(), requests, before: Before::Nothing };
+        return router.send(backend, mode, forward);
     }
     route_requests(router, batch);
 }
@@ -79,7 +77,7 @@ fn route_requests(router: &mut RouterActor, mut batch: RouteBatch) {
     let mut context = BatchContext::new(batch.reply_to, batch.mode, batch.data);
     let mut is_plain = is_direct(router);
     for request in &mut batch.requests {
-        if let Some(route) = direct_route(router, request).filter(|_| is_plain) {
+        if is_plain && let Some(route) = direct_route(router, request) {
             let backend = router.choose(route, context.mode, request.access);
             router.add_pending(backend, request.to_forward());
         } else {

@@ -73,7 +73,8 @@ impl RouterActor {
             return batch.fail(request.ticket, 0, RequestFailure::MoveFailed);
         }
         if is_split_by_key && request.fan_out.is_none() {
-            let (worker, frame) = (&self.worker, request.frame(&batch.data));
+            let worker = &self.worker;
+            let frame = request.frame(&batch.data);
             let by_key = |slots: KeySlots<'_>| {
                 worker.with_args(frame, |args| worker.commands.by_key(args, slots))
             };
@@ -126,7 +127,8 @@ impl RouterActor {
         let me = self.me.as_ref()?;
         let worker = &self.worker;
         Some(self.migrator.get_or_insert_with(|| {
-            let (forward, drained) = (me.clone().recipient(), me.clone().recipient());
+            let forward = me.clone().recipient();
+            let drained = me.clone().recipient();
             MigratorActor::new(Rc::clone(worker), forward, drained).start()
         }))
     }

@@ -39,7 +39,8 @@ impl RouterActor {
     pub(super) fn set_rules(&mut self, rules: &RuleSet) {
         take_batches(self);
         self.table.set_rules(rules.clone());
-        let (worker, placement) = (&self.worker, self.table.placement());
+        let worker = &self.worker;
+        let placement = self.table.placement();
         worker.servers.rule_changes.set(worker.servers.rule_changes.get() + 1);
         if rules.next.is_none() {
             // Clients may have cached that a key is missing, and only its old server would tell them of a write.

@@ -94,7 +94,8 @@ fn finish(router: &mut RouterActor, session: usize) {
 /// not keep the reply in its cache.
 fn invalidate_untracked(worker: &Worker, sent: &Sent) {
     let client = sent.mode.tracking.and_then(|id| worker.tracking.get(id));
-    let Some(client) = client.filter(|it| it.options().selection == Selection::OptIn) else {
+    let Some(client) = client.filter(|client| client.options().selection == Selection::OptIn)
+    else {
         return;
     };
     let keys: Option<Vec<Box<[u8]>>> = worker.with_args(&sent.frame, |args| {
@@ -113,7 +114,8 @@ pub(super) fn redirect(
     ctx: &mut Context<RouterActor>,
 ) {
     router.worker.shared.redirects.suspect();
-    let (session, is_first) = (batch.reply_to.id(), request.redirections == 0);
+    let session = batch.reply_to.id();
+    let is_first = request.redirections == 0;
     // A defect that the simulation must find.
     #[cfg(feature = "sim")]
     if crate::defect::has_defect(crate::defect::Defect::RedirectedTogether)
@@ -166,7 +168,10 @@ fn follow(
         Redirection::Later | Redirection::Down => (None, false),
     };
     let is_known = addr.is_some_and(|addr| router.worker.shared.redirects.nodes().contains(addr));
-    if let Some(addr) = addr.filter(|_| is_known && request.redirections < REDIRECTIONS_MAX) {
+    if is_known
+        && request.redirections < REDIRECTIONS_MAX
+        && let Some(addr) = addr
+    {
         let backend = router.backends.index_of(addr, BackendRole::Primary);
         batch.is_asking = is_asking;
         let redirections = request.redirections + 1;
@@ -188,7 +193,8 @@ fn follow(
 fn send_next(router: &mut RouterActor, session: usize) {
     let now_ms = router.worker.clock.now_ms();
     let Some(queue) = router.redirected.ready(session) else { return };
-    let (table, routes) = (&router.table, &router.routes);
+    let table = &router.table;
+    let routes = &router.routes;
     let has_moved = |refused: &Refused| {
         let slot = refused.request.slot;
         // See `invalidate_untracked`.
@@ -197,8 +203,11 @@ fn send_next(router: &mut RouterActor, session: usize) {
             && table.assignment(slot).primary != refused.owner
     };
     let are_new = queue.has_moved(now_ms, has_moved);
-    let (reply_to, progress_ms) = (queue.reply_to.clone(), queue.progress_ms);
-    while let Some(next) = router.redirected.ready(session).and_then(|it| it.waiting.pop_front()) {
+    let reply_to = queue.reply_to.clone();
+    let progress_ms = queue.progress_ms;
+    while let Some(next) =
+        router.redirected.ready(session).and_then(|queue| queue.waiting.pop_front())
+    {
         if scripts::pass_on(&router.worker, &next, &reply_to) {
             continue;
         }
@@ -242,7 +251,8 @@ fn send_alone(router: &mut RouterActor, mut batch: BatchContext, refused: Refuse
 
 /// Sends an encoded reply to a refused request, or to a part of it.
 fn send_reply(worker: &Worker, reply_to: &ReplyTo, request: &ForwardRequest, data: Bytes) {
-    let (ticket, part) = (request.ticket, request.part);
+    let ticket = request.ticket;
+    let part = request.part;
     let len = u32::try_from(data.len()).unwrap_or(u32::MAX);
     let replies = smallvec::smallvec![ReplySpan { ticket, part, piece: Piece::Whole, len }];
     let stamps = Stamps::unsent(worker.clock.now_us());

@@ -23,7 +23,8 @@ use crate::message::level::Level;
 #[rtype(result = "Result<Vec<Reservation>, RequestFailure>")]
 pub(crate) struct ReserveSlots {
     pub(crate) slots: Vec<SlotId>,
-    /// If they are the slots of keys: how often the placement rules had changed then (INVARIANT R-5).
+    /// If `slots` are the slots of keys: how often the placement rules had changed when they were
+    /// computed (INVARIANT R-5).
     pub(crate) rule_changes: Option<u64>,
     /// Each server gets a reservation. Otherwise several slots must have the same server, and must not migrate.
     pub(crate) may_split: bool,
@@ -41,10 +42,11 @@ pub(crate) enum Recall {
     Drop,
 }
 
-/// See the module.
+/// Keeps slots on their server for requests that bypass the router. A round that changes one of
+/// these slots waits until the reservation is dropped (U-1).
 #[derive(Debug)]
 pub(crate) struct Reservation {
-    /// Those of its slots that migrate.
+    /// The reserved slots that migrate.
     migrating: Vec<SlotId>,
     shared: Arc<Shared>,
 }
@@ -119,8 +121,8 @@ impl Reservations {
             self.list.retain(|shared| shared.strong_count() > 0);
             self.len_max = 16 + 2 * self.list.len();
         }
-        let (recall, tokens) = Default::default();
-        let shared = Arc::new(Shared { slots, server, recall, tokens });
+        let shared =
+            Arc::new(Shared { slots, server, recall: Arc::default(), tokens: Mutex::default() });
         self.list.push(Arc::downgrade(&shared));
         shared
     }
@@ -168,7 +170,7 @@ impl Handler<ReserveSlots> for RouterActor {
         self.check_lease();
         let ReserveSlots { mut slots, rule_changes, may_split } = reserve;
         if self.is_lease_over
-            || rule_changes.is_some_and(|it| it != self.worker.servers.rule_changes.get())
+            || rule_changes.is_some_and(|changes| changes != self.worker.servers.rule_changes.get())
         {
             return Err(RequestFailure::SlotHeld);
         }

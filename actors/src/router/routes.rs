@@ -26,13 +26,14 @@ pub(super) struct RouteIndex(u16);
 /// What the router does with the requests of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SlotRoute {
-    /// Send them to the backends of this route.
+    /// Send the requests to the backends of this route.
     Backends(RouteIndex),
-    /// Send them to the migrator, which moves their keys to the primary of this route first.
+    /// Send the requests to the migrator, which moves their keys to the primary of this route
+    /// first.
     Migrating(RouteIndex),
-    /// Park them.
+    /// Park the requests.
     Held,
-    /// Fail them: no backend is assigned.
+    /// Fail the requests: no backend is assigned.
     Offline,
 }
 

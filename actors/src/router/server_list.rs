@@ -31,7 +31,8 @@ impl Handler<QueryServers> for RouterActor {
 
 /// Updates what the sessions of the worker know about the table.
 pub(super) fn publish_table(router: &mut RouterActor) {
-    let (worker, table) = (&router.worker, &router.table);
+    let worker = &router.worker;
+    let table = &router.table;
     // With other rules, keys have moved.
     let rules = String::from_iter(table.rules().rules.iter().map(|rule| format!("{rule} ")));
     let servers = ServerList::new(table.epoch(), Layout::of_table(table), rules.as_bytes());

@@ -16,7 +16,7 @@ use crate::worker::WorkerCounters;
 /// About this number of batches is counted per tick of the worker.
 const BATCHES_PER_TICK: u32 = 16;
 
-/// See the module.
+/// Chooses the batches whose requests are counted for the load of their slots.
 #[derive(Debug)]
 pub(super) struct SlotLoad {
     /// The mean distance of counted batches.

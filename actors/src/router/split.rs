@@ -26,7 +26,8 @@ impl RouterActor {
         request: &RouteRequest,
         keys: &FanOutRequest,
     ) {
-        let (routes, is_cluster) = (&self.routes, self.worker.servers.is_cluster);
+        let routes = &self.routes;
+        let is_cluster = self.worker.servers.is_cluster;
         let is_split_by_key = |slot| match routes.of_slot(slot) {
             SlotRoute::Migrating(route) => routes.is_split_by_key(route),
             _ => false,

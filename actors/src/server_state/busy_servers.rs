@@ -47,7 +47,7 @@ struct Server {
     refusal: Option<Box<str>>,
 }
 
-/// See the module.
+/// The servers that answer every request with BUSY, because a script or a function blocks them.
 #[derive(Debug, Default)]
 pub(crate) struct BusyServers {
     is_any: AtomicBool,
@@ -84,7 +84,8 @@ impl BusyServers {
     fn begin(&self, addr: &BackendAddr, now_ms: u64) -> bool {
         let mut list = self.list();
         let Some(server) = list.iter_mut().find(|server| server.addr == *addr) else {
-            let (addr, next_ms) = (addr.clone(), now_ms + CHECK_PERIOD_MS);
+            let addr = addr.clone();
+            let next_ms = now_ms + CHECK_PERIOD_MS;
             list.push(Server { addr, is_checking: true, next_ms, refusal: None });
             return true;
         };
@@ -139,7 +140,8 @@ pub(crate) fn check(
     if !busy_servers.begin(addr, now_ms) {
         return;
     }
-    let (busy_servers, addr) = (Arc::clone(busy_servers), addr.clone());
+    let busy_servers = Arc::clone(busy_servers);
+    let addr = addr.clone();
     let credentials = credentials.clone();
     net::spawn(async move {
         let connecting =

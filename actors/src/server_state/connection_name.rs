@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use net::{ClientError, RedisClient};
 use routing::BackendAddr;
 
-/// See the module.
+/// The name that the proxy gives its connections to servers, and the servers that have refused it.
 #[derive(Debug, Default)]
 pub struct ConnectionName {
     name: OnceLock<String>,
@@ -30,13 +30,13 @@ impl ConnectionName {
         self.name.get().map_or("", String::as_str)
     }
 
-    /// The servers on which a connection has not got it.
+    /// The servers on which a connection has not got the name.
     #[must_use]
     pub fn unnamed_on(&self) -> Vec<String> {
         self.unnamed().keys().map(ToString::to_string).collect()
     }
 
-    /// Whether a connection to this server has not got it.
+    /// Whether a connection to this server has not got the name.
     pub(crate) fn is_refused_by(&self, addr: &BackendAddr) -> bool {
         self.unnamed().contains_key(addr)
     }

@@ -29,7 +29,8 @@ pub struct Expectation {
     pub until: Instant,
 }
 
-/// See the module.
+/// The processes that a dashboard has accepted as primaries. A server with another `run_id` has
+/// restarted and may have lost its data, so it counts as down.
 #[derive(Debug, Default)]
 pub struct ExpectedPrimaries(Mutex<State>);
 
@@ -80,24 +81,27 @@ impl ExpectedPrimaries {
     /// How long new requests wait after the loss of a primary. 0: it has no successor.
     pub(crate) fn hold_ms_of(&self, addr: &BackendAddr) -> u64 {
         let state = self.state();
-        let current = state.current().filter(|_| !state.is_replaced);
-        current.and_then(|it| it.holds_ms.get(addr).copied()).unwrap_or(0)
+        if state.is_replaced {
+            return 0;
+        }
+        state.current().and_then(|expectation| expectation.holds_ms.get(addr).copied()).unwrap_or(0)
     }
 
-    /// After a hot restart, no fill could release a request, and the failover would wait for this process.
+    /// Stops holding requests for successors. After a hot restart, no fill could release a request,
+    /// and the failover would wait for this process.
     pub fn end_holds(&self) {
         self.state().is_replaced = true;
     }
 
-    /// The longest time for which they wait for any primary.
+    /// The longest time for which new requests wait after the loss of any primary.
     pub(crate) fn longest_hold_ms(&self) -> u64 {
         let state = self.state();
         state.current().and_then(|current| current.holds_ms.values().max().copied()).unwrap_or(0)
     }
 
-    /// Whether they wait for any primary.
+    /// Whether new requests wait for a successor after the loss of at least one of the primaries.
     pub(crate) fn has_holds(&self) -> bool {
-        self.state().current().is_some_and(|it| !it.holds_ms.is_empty())
+        self.state().current().is_some_and(|expectation| !expectation.holds_ms.is_empty())
     }
 
     /// Checks the server of a new connection. The caller sets the time limit.

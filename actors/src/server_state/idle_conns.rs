@@ -23,7 +23,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A server, and the database and the protocol version of the connection.
 pub(crate) type ConnKey = (BackendAddr, ConnMode);
 
-/// They are closed in the same order in each run of a simulation.
+/// Idle connections by their key. The map is sorted, so that they are closed in the same order in
+/// each run of a simulation.
 type ConnsByKey = BTreeMap<ConnKey, Vec<(Instant, OpenConn)>>;
 
 /// The idle connections of a worker.
@@ -45,7 +46,7 @@ pub(crate) struct OpenConn {
     /// Its id on the server, for CLIENT UNBLOCK, after the first query. The inner value is `None` if the
     /// server does not accept this command.
     pub(crate) id: Option<Option<i64>>,
-    /// That of a server with a host name. It is read with `id`.
+    /// The run id of the server, if it has a host name. It is read together with `id`.
     pub(crate) run_id: Option<Box<str>>,
     /// See `DedicatedConn::own_rules`.
     pub(crate) own_rules: Option<(Instant, Vec<Vec<u8>>)>,

@@ -12,7 +12,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::probes::Probes;
 
-/// See the module.
+/// The servers that must confirm writes, as the dashboard has last sent them.
 #[derive(Debug, Default)]
 pub struct InSyncSets {
     is_on: AtomicBool,
@@ -31,7 +31,7 @@ pub struct InSyncSets {
 #[derive(Debug, Default)]
 struct InSyncTable {
     form: DurabilityForm,
-    /// By the address of each awaited server, and of the primary.
+    /// The groups, by the address of each awaited server and of the primary.
     groups: BTreeMap<BackendAddr, Arc<Confirmers>>,
     /// Another process of this proxy may still use an earlier form.
     is_new: bool,

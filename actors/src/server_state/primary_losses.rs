@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::client::handed_client::HandedWrites;
 
-/// See the module.
+/// Counts the signs that a primary has failed, so that WAIT does not confirm writes that may be lost.
 #[derive(Debug, Default)]
 pub struct PrimaryLosses(AtomicU64);
 
@@ -31,7 +31,8 @@ impl PrimaryLosses {
         }
     }
 
-    /// The mark for such a client. This process may have seen a sign before the old one, so all its signs count.
+    /// The mark for a client that another process has handed over. This process may have seen a
+    /// sign before the old one, so all its signs count.
     pub(crate) fn mark_of(writes: HandedWrites) -> Option<NonZeroU64> {
         match writes {
             HandedWrites::Confirmed => None,

@@ -15,7 +15,7 @@ use crate::stats::slow_log::{BackendId, BackendNames};
 pub(crate) use layout::{Layout, SlotServers};
 pub(crate) use server_list::ServerList;
 
-/// See the module. The router updates it with the slot table.
+/// The servers of each slot, for code outside the router. The router updates it with the slot table.
 #[derive(Debug, Default)]
 pub(crate) struct SlotOwners {
     primaries: RefCell<Box<[Option<BackendId>]>>,

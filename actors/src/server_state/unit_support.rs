@@ -25,7 +25,7 @@ enum Support {
     Unknown(u64),
 }
 
-/// See the module.
+/// Whether each server may get a unit on a shared connection, as far as it was checked.
 #[derive(Debug, Default)]
 pub(crate) struct UnitSupport(RefCell<HashMap<BackendId, Support>>);
 

@@ -21,7 +21,7 @@ pub(super) struct AnswerLimits {
     pub(super) bytes_max: usize,
 }
 
-/// See the module.
+/// Collects the replies to a fixed number of requests for an async function.
 pub(super) struct Answers {
     dialect: Dialect,
     /// The bytes that may still arrive.

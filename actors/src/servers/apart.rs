@@ -28,7 +28,8 @@ impl Servers {
     ) -> Vec<Result<Bytes, RequestFailure>> {
         let mut running = JoinSet::new();
         for (index, addr) in servers.iter().enumerate() {
-            let (asker, addr) = (self.clone(), addr.clone());
+            let asker = self.clone();
+            let addr = addr.clone();
             let conversation = conversation.clone();
             running.spawn_local(async move { (index, asker.talk(&addr, &conversation).await) });
         }

@@ -10,7 +10,7 @@ use command::Protocol;
 pub(crate) struct Conversation {
     /// The encoded requests.
     pub(crate) requests: Bytes,
-    /// Their number.
+    /// The number of requests.
     pub(crate) requests_len: usize,
     /// The time limit for the last reply; `None` if it may never arrive.
     pub(crate) limit: Option<Duration>,

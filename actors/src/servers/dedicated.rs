@@ -194,7 +194,7 @@ impl DedicatedConn {
                 &self.worker,
                 self.server(),
                 reply.len(),
-                Box::new(|it| _ = sender.send(it)),
+                Box::new(|outcome| _ = sender.send(outcome)),
             );
             result
         });
@@ -214,7 +214,7 @@ impl DedicatedConn {
             || self.worker.shared.expected_primaries.hold_ms_of(self.server()) > 0
     }
 
-    /// Those with which the proxy connects to the server.
+    /// The credentials with which the proxy connects to the server.
     pub(crate) fn own_credentials(&self) -> &Credentials {
         self.worker.settings.credentials_of(&self.key.0)
     }
@@ -235,7 +235,8 @@ impl DedicatedConn {
 
     /// The reply to ACL GETUSER in RESP2. The caller sets the time limit.
     pub(crate) async fn describe_user(&mut self, name: &str) -> Result<Bytes, ClientError> {
-        let (mode, mut request) = (self.key.1, Vec::new());
+        let mode = self.key.1;
+        let mut request = Vec::new();
         resp::encode::request(&mut request, &[b"ACL", b"GETUSER", name.as_bytes()]);
         self.change_mode(ConnMode { protocol: Protocol::Resp2, ..mode }).await?;
         self.send(&request).await?;
@@ -261,7 +262,8 @@ impl DedicatedConn {
     /// Returns to the user of the proxy, if that is necessary. After the replies to earlier requests, [`Self::read_log_out`] follows.
     pub(crate) async fn send_log_out(&mut self) {
         if self.script_user.is_some() {
-            let (own, mut request) = (self.own_credentials(), Vec::new());
+            let own = self.own_credentials();
+            let mut request = Vec::new();
             resp::encode::request(
                 &mut request,
                 &[b"AUTH", own.user_or_default().as_bytes(), own.password.expose().as_bytes()],
@@ -286,7 +288,8 @@ impl DedicatedConn {
             return Ok(id);
         }
         self.send(&[CLIENT_ID, UNBLOCK_NONE].concat()).await?;
-        let (id, unblocked) = (self.read().await?, self.read().await?);
+        let id = self.read().await?;
+        let unblocked = self.read().await?;
         let id = match Value::decode(&id) {
             Ok(Some((Value::Integer(id), _))) if unblocked.starts_with(b":") => Some(id),
             _ => None,
@@ -311,9 +314,11 @@ impl DedicatedConn {
         id: i64,
         how: Unblock,
     ) -> Result<Bytes, ClientError> {
-        let (id, mut request) = (id.to_string(), AFTER_PAUSE.to_vec());
+        let id = id.to_string();
+        let mut request = AFTER_PAUSE.to_vec();
         resp::encode::request(&mut request, &[b"CLIENT", b"UNBLOCK", id.as_bytes(), how.word()]);
-        let (request, server) = (Bytes::from(request), self.key.0.clone());
+        let request = Bytes::from(request);
+        let server = self.key.0.clone();
         let is_importing = self.is_importing();
         let asking = async {
             loop {
@@ -403,7 +408,7 @@ impl Servers {
 impl Shared {
     /// Whether all servers have at least this major version of Redis.
     pub(crate) fn is_redis_at_least(&self, major: u32) -> bool {
-        let version = self.redis_version().split('.').next().and_then(|it| it.parse().ok());
+        let version = self.redis_version().split('.').next().and_then(|number| number.parse().ok());
         version.is_some_and(|version: u32| version >= major)
     }
 }

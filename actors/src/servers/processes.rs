@@ -32,7 +32,8 @@ struct Reached {
     last: Option<(Instant, Option<Box<str>>)>,
 }
 
-/// If an IP address moves to another machine, TCP keepalive ends its connections.
+/// Whether an address has a host name. Other addresses need no check: if an IP address moves to
+/// another machine, TCP keepalive ends its connections.
 pub(super) fn is_host_name(addr: &BackendAddr) -> bool {
     addr.path().is_none() && addr.host().parse::<IpAddr>().is_err()
 }

@@ -37,7 +37,7 @@ const ROUND_BYTES_MAX: usize = 16 << 20;
 
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 
-/// See the module.
+/// The task that adds the commands of scripts to the lines for one monitoring client.
 pub(crate) struct ScriptMonitor {
     worker: Rc<Worker>,
     session: ReplyTo,
@@ -49,7 +49,8 @@ pub(crate) struct ScriptMonitor {
 impl ScriptMonitor {
     pub(crate) fn new(worker: &Rc<Worker>, session: ReplyTo) -> (Self, LineReceiver) {
         let (sender, requests) = mpsc::channel(WAITING_LINES_MAX + 1);
-        let (worker, connected) = (Rc::clone(worker), Instant::now());
+        let worker = Rc::clone(worker);
+        let connected = Instant::now();
         let monitor = Self { worker, session, requests, conns: Vec::new(), connected };
         (monitor, LineReceiver::Task(sender))
     }

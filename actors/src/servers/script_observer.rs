@@ -35,10 +35,10 @@ const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(600);
 
 const LINE_BYTES_MAX: usize = 16 << 20;
 
-/// The lines that one connection reads.
+/// The most lines that one connection reads.
 const LINES_MAX: usize = 200_000;
 
-/// The calls that it waits for.
+/// The most calls that an observer waits for.
 const AWAITED_MAX: usize = 256;
 
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
@@ -86,8 +86,12 @@ pub(crate) fn observe(
         wishes.awaited.borrow_mut().push((name, key.to_vec()));
     }
     let mut has_begun = wishes.has_begun.subscribe();
-    (!*wishes.has_begun.borrow())
-        .then_some(async move { drop(timeout(DELAY_MAX, has_begun.wait_for(|it| *it)).await) })
+    if *wishes.has_begun.borrow() {
+        return None;
+    }
+    Some(async move {
+        drop(timeout(DELAY_MAX, has_begun.wait_for(|begun| *begun)).await);
+    })
 }
 
 struct ScriptObserver {
@@ -108,8 +112,10 @@ impl ScriptObserver {
             // A call that it has missed stays unobserved.
             Ok(conn) => drop(self.read(conn).await),
             Err(error) => {
-                debug!(self.worker.log, "cannot watch the keys of scripts"; "backend" => %self.server, "error" => %error);
-                let is_lasting = matches!(&error, ClientError::Refused { reply, .. } if reply.starts_with("NOPERM") || reply.starts_with("ERR unknown"));
+                debug!(self.worker.log, "cannot watch the keys of scripts";
+                    "backend" => %self.server, "error" => %error);
+                let is_lasting = matches!(&error, ClientError::Refused { reply, .. }
+                    if reply.starts_with("NOPERM") || reply.starts_with("ERR unknown"));
                 sleep(if is_lasting { PAUSE_AFTER_REFUSAL } else { PAUSE_AFTER_ERROR }).await;
             }
         }
@@ -183,9 +189,9 @@ impl ScriptObserver {
             call.undeclared_keys(&self.worker.commands, line, |pair, is_write| {
                 let mut uses = self.worker.key_uses();
                 uses.links.note(pair);
-                uses.known_script(&call.name)
-                    .into_iter()
-                    .for_each(|it| it.known.has_strayed |= !pair.is_together());
+                if let Some(script) = uses.known_script(&call.name) {
+                    script.known.has_strayed |= !pair.is_together();
+                }
                 drop(uses);
                 if is_write {
                     self.check_place(pair);

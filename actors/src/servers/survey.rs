@@ -58,7 +58,8 @@ pub(crate) async fn recent_survey(servers: &Servers) -> Result<ServerList, Surve
 /// # Errors
 /// Slots are held for too long, or a node does not answer.
 pub(crate) async fn survey(servers: &Servers) -> Result<ServerList, SurveyError> {
-    let (redirects, mut pauses) = (&servers.worker.shared.redirects, 0);
+    let redirects = &servers.worker.shared.redirects;
+    let mut pauses = 0;
     loop {
         let table = servers.list_for_keys().await.map_err(SurveyError::Proxy)?;
         if !servers.worker.servers.is_cluster || table.primaries.is_empty() {
@@ -74,7 +75,9 @@ pub(crate) async fn survey(servers: &Servers) -> Result<ServerList, SurveyError>
                 redirects.keep_survey(&list);
                 return Ok(list);
             }
-            Err(SurveyError::Node(error)) if REFUSALS.iter().any(|it| error.starts_with(it)) => {
+            Err(SurveyError::Node(error))
+                if REFUSALS.iter().any(|refusal| error.starts_with(refusal)) =>
+            {
                 log_refusal(servers, &error);
                 redirects.keep_survey(&table);
                 return Ok(table);
@@ -119,7 +122,8 @@ async fn ask_nodes(servers: &Servers, mut next: Vec<BackendAddr>) -> Result<Clai
 fn log_refusal(servers: &Servers, error: &[u8]) {
     if servers.worker.shared.redirects.is_first_refusal() {
         slog::warn!(servers.worker.log,
-                "node refuses CLUSTER NODES, so SCAN, KEYS, DBSIZE and FLUSHALL can miss keys that migrate";
+            "node refuses CLUSTER NODES, so SCAN, KEYS, DBSIZE and FLUSHALL can miss keys \
+             that migrate";
                 "error" => String::from_utf8_lossy(error).trim_end(),
                 "hint" => "allow cluster|nodes for the user of the proxy");
     }

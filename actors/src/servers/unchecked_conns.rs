@@ -20,18 +20,21 @@ impl Shared {
     pub fn expect_primaries(self: &Arc<Self>, new: Expectation) -> bool {
         let mut changed = new.run_ids.clone();
         changed.retain(|addr, id| self.expected_primaries.run_id_of(addr).as_ref() != Some(id));
-        let is_changed = self.expected_primaries.set(new);
-        for addr in changed.into_keys().filter(|_| is_changed) {
+        if !self.expected_primaries.set(new) {
+            return false;
+        }
+        for addr in changed.into_keys() {
             if self.lifecycle.has_started() {
                 net::spawn(Arc::clone(self).check_process(addr));
             } else {
                 self.redirects.demotions.outdate(&addr);
             }
         }
-        is_changed
+        true
     }
 
-    /// Open connections lead to the same process as a new one.
+    /// Checks on a new connection whether a server is the expected process. Open connections lead
+    /// to the same process as a new one.
     async fn check_process(self: Arc<Self>, addr: BackendAddr) {
         let checked = within(self.settings.config.backend_connect_timeout, async {
             let connector =

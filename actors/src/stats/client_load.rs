@@ -21,15 +21,15 @@ pub const OTHERS: &str = "(all others)";
 /// What some clients have caused during a measurement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
-    /// Their connections at the end.
+    /// The connections of these clients at the end of the measurement.
     pub connections: u64,
     /// The requests that were answered.
     pub requests: u64,
-    /// Those that were answered with an error.
+    /// The requests that were answered with an error.
     pub errors: u64,
-    /// The bytes that they have sent.
+    /// The bytes that the clients have sent.
     pub bytes_in: u64,
-    /// The bytes that they have received.
+    /// The bytes that the clients have received.
     pub bytes_out: u64,
 }
 
@@ -46,9 +46,9 @@ impl Load {
 /// The load of the clients of one worker.
 #[derive(Debug, Default)]
 pub struct LoadTables {
-    /// By their user.
+    /// The load by the user of the clients.
     pub users: BTreeMap<String, Load>,
-    /// By their name.
+    /// The load by the name of the clients.
     pub names: BTreeMap<String, Load>,
 }
 

@@ -173,7 +173,8 @@ fn upper_bound_us(bin: usize) -> u64 {
     if bin < STEPS {
         return bin as u64;
     }
-    let (doubling, step) = (bin / STEPS + 1, (bin % STEPS) as u64);
+    let doubling = bin / STEPS + 1;
+    let step = (bin % STEPS) as u64;
     ((STEPS as u64 + step + 1) << (doubling - 2)) - 1
 }
 

@@ -125,7 +125,8 @@ impl Readiness {
         args: &Args<'_>,
     ) -> bool {
         let given = || String::from_utf8_lossy(args.get(0).unwrap_or_default()).to_lowercase();
-        let name = command.map_or_else(|| Name::Learned(given()), |it| Name::Listed(it.id()));
+        let name =
+            command.map_or_else(|| Name::Learned(given()), |command| Name::Listed(command.id()));
         let entry = self.entries.entry((name, reason)).or_insert_with_key(|(name, _)| Entry {
             calls: 0,
             example: example(commands, name.text(commands), args),

@@ -23,7 +23,8 @@ const STATE_ERRORS: [(&str, &str); 12] = [
     ("-DENIED ", "protected mode"),
 ];
 
-/// See the module. Times are those of the workers' clocks.
+/// The primaries that have just refused requests, each with the time and the cause. Times are those
+/// of the workers' clocks.
 #[derive(Debug, Default)]
 pub struct Refusals(Mutex<BTreeMap<String, (u64, String)>>);
 

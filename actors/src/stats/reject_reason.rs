@@ -2,7 +2,7 @@
 
 use command::Rejection;
 
-/// See the module.
+/// Why a request was refused before it was routed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RejectReason {
     /// The bytes of the client are not a valid request.

@@ -195,7 +195,7 @@ struct Entry {
     backend: Option<BackendAddr>,
 }
 
-/// See the module.
+/// The newest slow requests of one worker.
 #[derive(Debug)]
 pub(crate) struct SlowLog {
     entries_max: usize,
@@ -248,7 +248,8 @@ impl SlowLog {
         client_name.clear();
         client_name.push_str(slow.client_name);
         let backend = slow.backend.clone();
-        let (parts, peer) = (slow.parts, slow.peer);
+        let parts = slow.parts;
+        let peer = slow.peer;
         self.entries.push_back(Entry { id, unix_s, parts, kept, peer, client_name, backend });
     }
 

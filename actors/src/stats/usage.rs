@@ -9,9 +9,9 @@ pub struct Usage {
     pub utime: u64,
     /// Time in the kernel.
     pub stime: u64,
-    /// The same for ended child processes.
+    /// Time of ended child processes in user mode.
     pub cutime: u64,
-    /// The same for ended child processes.
+    /// Time of ended child processes in the kernel.
     pub cstime: u64,
     /// The number of threads.
     pub num_threads: u64,

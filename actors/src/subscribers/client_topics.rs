@@ -20,14 +20,14 @@ use crate::message::reply::ReplyTo;
 /// The most topics of one client.
 pub(crate) const TOPICS_MAX: usize = 1 << 20;
 
-/// See the module.
+/// The topics to which one client has subscribed. Dropping them ends the subscriptions.
 pub(crate) struct ClientTopics {
     subscribers: Rc<Subscribers>,
     record: Rc<ClientRecord>,
     reply_to: ReplyTo,
-    /// The client receives their messages.
+    /// The topics whose messages the client receives.
     active: BTreeSet<Topic>,
-    /// The servers have not confirmed them yet.
+    /// The topics that the servers have not confirmed yet.
     joining: Vec<Topic>,
     /// The bytes of the names of active topics.
     bytes: usize,

@@ -56,7 +56,7 @@ impl Subscribers {
     /// queried, so that new primaries and those that have become replicas are soon known.
     pub(super) fn needs_all_nodes<'t>(&self, mut topics: impl Iterator<Item = &'t Topic>) -> bool {
         let needs_all =
-            self.worker.servers.is_cluster && topics.any(|it| may_be_notification(&it.name));
+            self.worker.servers.is_cluster && topics.any(|topic| may_be_notification(&topic.name));
         if needs_all {
             self.worker.shared.redirects.suspect();
         }

@@ -34,7 +34,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// A change of the role closes the connections of a server, so it may also close that of a question.
 const ROLE_QUESTIONS_MAX: usize = 3;
 
-/// See the module.
+/// Decides which messages of one server reach the clients.
 pub(super) struct Filter<'s> {
     subscribers: &'s Subscribers,
     link: &'s Link,
@@ -89,7 +89,7 @@ impl<'s> Filter<'s> {
             return self.replaced_in().is_some() && !self.is_replica();
         }
         self.slot_of(message).is_some_and(|slot| {
-            let view = self.view.as_ref().filter(|_| self.is_view_current);
+            let view = if self.is_view_current { self.view.as_ref() } else { None };
             !self.has_in_table(slot) && !view.is_some_and(|view| view.serves(slot))
         })
     }
@@ -113,7 +113,8 @@ impl<'s> Filter<'s> {
     }
 
     async fn ask_node(&mut self) -> Result<Option<NodeView>, ClientError> {
-        let open_one = self.questions.take().and_then(|mut it| it.is_idle().then_some(it));
+        let open_one =
+            self.questions.take().and_then(|mut client| client.is_idle().then_some(client));
         let mut client = match open_one {
             Some(client) => client,
             None => open(&self.subscribers.worker, self.addr).await?,
@@ -126,7 +127,8 @@ impl<'s> Filter<'s> {
 
     /// Whether clients get a message. `encoded` is the whole message.
     pub(super) fn accepts(&self, message: &Message<'_>, encoded: &[u8]) -> bool {
-        let (worker, slot) = (&self.subscribers.worker, self.slot_of(message));
+        let worker = &self.subscribers.worker;
+        let slot = self.slot_of(message);
         if worker.servers.is_cluster {
             return match (slot, &self.view) {
                 (Some(slot), _) if self.has_in_table(slot) => true,
@@ -146,7 +148,9 @@ impl<'s> Filter<'s> {
         {
             return is_shown;
         }
-        if let Some(succession) = self.replaced_in().filter(|_| self.is_replica()) {
+        if let Some(succession) = self.replaced_in()
+            && self.is_replica()
+        {
             return self.accepts_of_replica(&succession, slot, encoded);
         }
         let succession = self.link.successor_in.borrow().upgrade();
@@ -191,8 +195,9 @@ impl<'s> Filter<'s> {
     /// it has just replaced another server itself, the messages before that reply have to match those of the other server.
     fn replaced_in(&self) -> Option<Rc<Succession>> {
         self.replaced_in.clone().or_else(|| {
-            let latest = self.link.replaced_in.borrow().clone();
-            latest.filter(|_| self.link.successor_in.borrow().strong_count() == 0)
+            let latest = self.link.replaced_in.borrow().clone()?;
+            let is_successor = self.link.successor_in.borrow().strong_count() > 0;
+            if is_successor { None } else { Some(latest) }
         })
     }
 
@@ -203,11 +208,11 @@ impl<'s> Filter<'s> {
 
     /// The slot that a message is about, if it is a keyspace notification.
     fn slot_of(&self, message: &Message<'_>) -> Option<SlotId> {
-        let slot = self
-            .subscribers
-            .worker
-            .with_slots(0, |slots| slots.slot_of_notification(message.channel, message.text));
-        slot.filter(|_| message.topic.kind != TopicKind::SlotChannel)
+        if message.topic.kind == TopicKind::SlotChannel {
+            return None;
+        }
+        let worker = &self.subscribers.worker;
+        worker.with_slots(0, |slots| slots.slot_of_notification(message.channel, message.text))
     }
 
     /// Whether the current slot table lets the server serve a slot.

@@ -18,7 +18,7 @@ use routing::BackendAddr;
 use tokio::time::Instant;
 
 use super::topic::Topic;
-use super::{Member, Subscribers};
+use super::{Subscribers, Subscription};
 use crate::message::reply::Reply;
 use crate::stats::slow_log::BackendId;
 
@@ -26,9 +26,9 @@ use crate::stats::slow_log::BackendId;
 pub(super) struct Gap {
     addr: BackendAddr,
     server: BackendId,
-    /// That of the process before the gap, if it has told it.
+    /// The run id of the process before the gap, if the server has told it.
     run_id: Option<Box<str>>,
-    /// It was the node of a Redis Cluster that sent the messages of all nodes.
+    /// The server was the node of a Redis Cluster that sent the messages of all nodes.
     was_source: bool,
     /// An attempt to connect has found no process.
     was_refused: bool,
@@ -94,9 +94,11 @@ impl Gap {
                 || (self.was_source && topic.kind != TopicKind::SlotChannel)
         };
         let topics = &mut subscribers.state.borrow_mut().topics;
-        for (_, members) in topics.iter_mut().filter(|(topic, _)| is_affected(topic)) {
-            members.is_confirmed = false;
-            members.clients.values_mut().for_each(|member| subscribers.report_gap(member));
+        for (_, audience) in topics.iter_mut().filter(|(topic, _)| is_affected(topic)) {
+            audience.is_confirmed = false;
+            for subscription in audience.clients.values_mut() {
+                subscribers.report_gap(subscription);
+            }
         }
     }
 }
@@ -107,9 +109,10 @@ impl Subscribers {
         self.worker.counters.subscription_gaps_total.add(1);
         let state = &mut *self.state.borrow_mut();
         for topic in topics {
-            let members = state.topics.get_mut(topic);
-            if let Some(member) = members.and_then(|members| members.clients.get_mut(&client)) {
-                self.report_gap(member);
+            if let Some(audience) = state.topics.get_mut(topic)
+                && let Some(subscription) = audience.clients.get_mut(&client)
+            {
+                self.report_gap(subscription);
             }
         }
     }
@@ -123,10 +126,10 @@ impl Subscribers {
     }
 
     /// The client receives none of the messages after the gap.
-    fn report_gap(&self, member: &mut Member) {
-        if member.is_active && self.worker.commands.dialect() == Dialect::Redis {
-            member.is_active = false;
-            member.reply_to.send(Reply::MessagesMissed);
+    fn report_gap(&self, subscription: &mut Subscription) {
+        if subscription.is_active && self.worker.commands.dialect() == Dialect::Redis {
+            subscription.is_active = false;
+            subscription.reply_to.send(Reply::MessagesMissed);
         }
     }
 }

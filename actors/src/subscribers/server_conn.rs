@@ -48,7 +48,7 @@ const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 /// The sender of a confirmation: `None`, or the error of the server. Dropped if the connection is lost.
 type Confirmed = oneshot::Sender<Option<Box<str>>>;
 
-/// Its receiver.
+/// The receiver of a confirmation: `None`, or the error of the server.
 pub(super) type Confirmation = oneshot::Receiver<Option<Box<str>>>;
 
 /// A change of the subscriptions.
@@ -103,7 +103,8 @@ enum Expected {
     Unsubscribed(Topic),
 }
 
-/// See the module. Dropping it closes the connection.
+/// The connection on which a worker receives the messages of one server. Dropping it closes the
+/// connection.
 pub(super) struct ServerConn {
     pub(super) addr: BackendAddr,
     pub(super) id: BackendId,
@@ -116,7 +117,8 @@ pub(super) struct ServerConn {
 
 impl ServerConn {
     pub(super) fn open(subscribers: &Rc<Subscribers>, addr: BackendAddr) -> Self {
-        let (id, link) = (subscribers.worker.stats.backends.id_of(&addr), Rc::<Link>::default());
+        let id = subscribers.worker.stats.backends.id_of(&addr);
+        let link = Rc::<Link>::default();
         let task = run(Rc::clone(subscribers), addr.clone(), Rc::clone(&link));
         let task = net::spawn(task).abort_handle();
         Self { addr, id, link, unused_since: Cell::default(), opened: Instant::now(), task }
@@ -226,7 +228,8 @@ impl Conn<'_> {
             self.subscribe(&mut requests, topic, None);
         }
         let reply_timeout = self.subscribers.worker.reply_timeout();
-        let (mut read_at, mut has_pinged) = (Instant::now(), false);
+        let mut read_at = Instant::now();
+        let mut has_pinged = false;
         loop {
             for change in link.changes.take() {
                 match change {
@@ -322,7 +325,9 @@ impl Conn<'_> {
 
     /// Handles a message and all others that have arrived, after one question to the server.
     async fn receive_after_question(&mut self, first: Bytes) -> Result<(), ClientError> {
-        let (mut bytes, mut held, mut result) = (first.len(), vec![first], Ok(()));
+        let mut bytes = first.len();
+        let mut held = vec![first];
+        let mut result = Ok(());
         while bytes < HELD_BYTES_MAX && result.is_ok() {
             let next = pin!(self.client.read_encoded());
             let Poll::Ready(next) = next.poll(&mut Context::from_waker(Waker::noop())) else {
@@ -372,7 +377,8 @@ impl Conn<'_> {
             return self.lose(&topic);
         }
         if let Some(error) = &error {
-            slog::warn!(self.subscribers.worker.log, "a server refuses a subscription"; "error" => &**error);
+            slog::warn!(self.subscribers.worker.log, "a server refuses a subscription";
+                "error" => &**error);
         }
         if let Some(confirmed) = confirmed {
             // The client may have disconnected.

@@ -13,7 +13,7 @@ use command::{TopicKind, glob_matches};
 
 use super::topic::Topic;
 
-/// See the module.
+/// The number of subscribers of each topic, over all workers.
 #[derive(Debug, Default)]
 pub(crate) struct Totals(RwLock<BTreeMap<Topic, usize>>);
 

@@ -65,7 +65,7 @@ impl SupervisorActor {
     pub(super) fn make_room(&self) {
         let is_open =
             |record: &ClientRecord| !record.is_closing.get() && record.lingering_ms.get().is_none();
-        if let Some(client) = self.next_to_free_memory().filter(|it| is_open(&it.record)) {
+        if let Some(client) = self.next_to_free_memory().filter(|client| is_open(&client.record)) {
             self.has_made_room.set(true);
             self.close(client, CloseReason::BufferLimit);
         }

@@ -27,7 +27,10 @@ impl TopologyActor {
 
     /// Applies the limit of a later fill to the current round, for the primaries of its slots.
     pub(super) fn limit_round_before(&self, fill: &FillSlots) {
-        let Some(after) = fill.cut_off_after.filter(|_| self.is_filling) else { return };
+        if !self.is_filling {
+            return;
+        }
+        let Some(after) = fill.cut_off_after else { return };
         let assignments = fill.changes.iter().map(|(slot, _)| self.table.assignment(*slot));
         let primaries: BTreeSet<&BackendAddr> = assignments
             .flat_map(|one| one.primary.iter().chain(one.source.iter().map(|source| &source.addr)))
@@ -35,7 +38,7 @@ impl TopologyActor {
         self.limit_current_round(primaries.into_iter().cloned().collect(), after);
     }
 
-    /// The same for a new round, with all fills that wait.
+    /// Applies the limits of all waiting fills to a round that has just begun.
     pub(super) fn limit_new_round(&self) {
         for (order, _) in &self.waiting {
             if let Order::Fill(fill) | Order::Rules(SetRules { next_fill: Some(fill), .. }) = order

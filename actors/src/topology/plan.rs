@@ -13,7 +13,7 @@ use super::{
     ChangeLock, FillError, FillSlots, Order, PrimarySwitch, SWITCH_DRAIN_TIMEOUT, UpdateSlots,
 };
 
-/// See the module.
+/// What one round changes, computed from its order and the current table.
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) changes: Arc<[(SlotId, SlotAssignment)]>,
@@ -54,7 +54,9 @@ impl Plan {
             Order::Rules(set) => {
                 let mut moving =
                     table.assignments().filter(|(_, slot)| slot.is_migrating() || slot.is_locked);
-                if let Some((slot, _)) = moving.next().filter(|_| !set.is_from_dashboard) {
+                if !set.is_from_dashboard
+                    && let Some((slot, _)) = moving.next()
+                {
                     return Err(FillError::Migrating(slot));
                 }
                 let all = table.assignments().map(|(slot, same)| (slot, same.clone())).collect();
@@ -94,23 +96,26 @@ impl Plan {
                 // When the outcome is certain, clients need not wait for the disk: after a crash, the
                 // proxy determines the same outcome again.
                 let is_outcome = matches!(change.order, LockOrder::Advance | LockOrder::Revert);
-                let (locks, lock, is_saved_first) = (plan.locks, Some(plan.state), !is_outcome);
-                Self { locks, lock, is_saved_first, ..Self::plain(plan.changes, None) }
+                Self {
+                    locks: plan.locks,
+                    lock: Some(plan.state),
+                    is_saved_first: !is_outcome,
+                    ..Self::plain(plan.changes, None)
+                }
             }
         })
     }
 
     fn plain(changes: Assignments, cut_off_after: Option<Duration>) -> Self {
-        let (locks, lock, is_saved_first) = (None, None, false);
         Self {
             changes: changes.into(),
-            locks,
-            lock,
+            locks: None,
+            lock: None,
             rules: None,
             limited_by: None,
             cut_off_after,
             give_up_after: None,
-            is_saved_first,
+            is_saved_first: false,
         }
     }
 

@@ -26,7 +26,8 @@ pub(super) async fn run_round(
     slots: Arc<[SlotId]>,
     timeout: Duration,
 ) -> Result<Filled, FillError> {
-    let (epoch, lock) = (round.epoch, round.plan.lock.unwrap_or_default());
+    let epoch = round.epoch;
+    let lock = round.plan.lock.unwrap_or_default();
     let started = Instant::now();
     // Only the record of a lock changes, no assignment.
     if slots.is_empty() && round.plan.lock.is_some() {
@@ -66,7 +67,8 @@ pub(super) async fn save_slots(
     if net::memory::is_simulated() {
         return save(table).map_err(|error| error.kind());
     }
-    let (epoch, table) = (table.epoch(), table.clone());
+    let epoch = table.epoch();
+    let table = table.clone();
     let saved = tokio::task::spawn_blocking(move || save(&table));
     let result = match tokio::time::timeout(SAVE_TIMEOUT, saved).await {
         Ok(Ok(result)) => result,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Shared;
 use crate::stats::latency::Histogram;
 
-/// See the module.
+/// The counts of one command, summed over all workers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CommandCounts {
     /// Requests, including refused ones.

@@ -33,7 +33,7 @@ pub struct WorkerCounters {
     requests_at_reset: Counter,
     /// Requests that the proxy answered with an error after routing them, since the start.
     pub failures_total: Counter,
-    /// The same, by reason.
+    /// The failures of `failures_total`, by reason.
     failures: [Counter; RequestFailure::ALL.len()],
     /// Key migrations triggered by requests, since the start.
     pub key_moves_total: Counter,
@@ -45,7 +45,7 @@ pub struct WorkerCounters {
     pub reads_merged_total: Counter,
     /// Requests refused before routing (unknown command, arity, cross-slot), since the start.
     pub rejected_total: Counter,
-    /// The same, by reason.
+    /// The refusals of `rejected_total`, by reason.
     rejected: [Counter; RejectReason::ALL.len()],
     /// Error replies to clients by their code, since the start.
     pub errors: ErrorCounts,
@@ -116,7 +116,8 @@ impl WorkerCounters {
 
     /// Counts requests whose replies are written now.
     pub(crate) fn count_answered(&self, answered: Answered, now_us: u64) {
-        let (tag, count) = (answered.tag, u64::from(answered.count));
+        let tag = answered.tag;
+        let count = u64::from(answered.count);
         // Both times wrap, so the difference is correct for latencies up to 71 minutes.
         let latency_us = u64::from(wrapped(now_us).wrapping_sub(tag.entered_us));
         if let Some(histogram) = self.latency.get(tag.class as usize) {

@@ -10,7 +10,7 @@ use std::cell::Cell;
 use command::{CommandId, CommandTable};
 use resp::request::{Beginning, Span};
 
-/// Requests with more arguments seldom have the same number twice.
+/// The most arguments of a cached request. Larger requests seldom have the same number twice.
 const ARGS_MAX: usize = 99;
 
 /// Requests with this beginning are sent unchanged to the server of their only key.
@@ -22,7 +22,7 @@ pub(crate) struct ForwardedCommand {
     pub(crate) key: usize,
 }
 
-/// See the module.
+/// A cache of the commands that a worker has forwarded recently, by the first bytes of their requests.
 #[derive(Debug)]
 pub(crate) struct ForwardedCommands(Box<[Cell<Option<ForwardedCommand>>; 256]>);
 

@@ -49,11 +49,11 @@ const COVERED_MAX: usize = 64;
 const ARGUMENT_BYTES_MAX: usize = 256;
 const KEY_BYTES_MAX: usize = 64;
 
-/// See the module.
+/// Records which keys clients use together, and which scripts they run.
 #[derive(Debug, Default)]
 pub(crate) struct KeyUses {
     records: [Mutex<UseRecord>; RECORDS],
-    /// That of earlier processes, and all vouches.
+    /// The usage that earlier processes have recorded, and all vouches.
     earlier: Mutex<KeyUsage>,
     /// The requests that have changed functions. BOUND: [`SCRIPTS_MAX`].
     libraries: Mutex<HashSet<ScriptDigest>>,
@@ -140,7 +140,7 @@ pub(crate) struct Script {
     due_ms: u64,
     /// A bit for each kind of each argument.
     kinds: [u64; ARGUMENTS],
-    /// Their hashes: see [`BEGINNINGS_MAX`].
+    /// The hashes of the beginnings of the script's keys: see [`BEGINNINGS_MAX`].
     beginnings: [[Vec<u32>; 2]; KEY_WORDS],
 }
 
@@ -239,7 +239,8 @@ fn keys_of_call<'a>(script: &ScriptUse, database: u16, args: &Args<'a>) -> Decla
 /// The number of keys in the call of a script, and the first one, which is empty if there is none.
 pub(crate) fn declared_keys<'a>(args: &Args<'a>) -> (usize, &'a [u8]) {
     let count = args.get(2).and_then(|text| str::from_utf8(text).ok()?.parse().ok()).unwrap_or(0);
-    (count, args.get(3).filter(|_| count > 0).unwrap_or_default())
+    let first = if count > 0 { args.get(3).unwrap_or_default() } else { &[] };
+    (count, first)
 }
 
 impl Script {
@@ -312,7 +313,8 @@ impl Script {
     /// Whether the first key has a new beginning or database, which may need another rule.
     fn note_key(&mut self, database: u16, key: &[u8]) -> bool {
         let words = key.get(..ARGUMENT_BYTES_MAX).unwrap_or(key).split(u8::is_ascii_punctuation);
-        let (mut names, mut has_new) = (u32::from(database), false);
+        let mut names = u32::from(database);
+        let mut has_new = false;
         for ([named, numbered], word) in self.beginnings.iter_mut().zip(words) {
             let hash = word
                 .iter()
@@ -397,13 +399,15 @@ impl Shared {
         let earlier = locked(earlier).clone();
         let seconds = self.started.elapsed().as_secs().saturating_add(earlier.seconds);
         let mut all = KeyUsage::joined(
-            std::iter::once(earlier).chain(records.iter().map(|it| locked(it).usage())),
+            std::iter::once(earlier).chain(records.iter().map(|record| locked(record).usage())),
         );
         self.add_texts(&mut all);
         let is_traffic = |name: &str| {
             self.commands.lookup(name.as_bytes()).is_some_and(|command| {
                 command.has_keys()
-                    || ["publish", "subscribe"].iter().any(|it| command.name().ends_with(it))
+                    || ["publish", "subscribe"]
+                        .iter()
+                        .any(|suffix| command.name().ends_with(suffix))
             })
         };
         let has_requests = all.has_requests
@@ -444,8 +448,8 @@ impl Shared {
 
     /// Removes some records, and returns their number.
     pub(crate) fn dismiss_records(&self, dismissal: &Dismissal) -> usize {
-        let (KeyUses { records, earlier, .. }, count) =
-            (&self.placement.uses, self.key_usage().dismiss(dismissal));
+        let KeyUses { records, earlier, .. } = &self.placement.uses;
+        let count = self.key_usage().dismiss(dismissal);
         locked(earlier).dismiss(dismissal);
         records.iter().for_each(|record| locked(record).dismiss(dismissal));
         count

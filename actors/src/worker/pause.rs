@@ -19,7 +19,7 @@ pub(crate) struct PauseOrder {
     pub(crate) is_for_writes: bool,
 }
 
-/// See the module.
+/// One worker's copy of the current CLIENT PAUSE, for which its sessions wait.
 #[derive(Debug, Default)]
 pub(crate) struct Pause {
     order: Cell<Option<PauseOrder>>,

@@ -39,7 +39,7 @@ impl Worker {
     }
 }
 
-/// See the module. The routers set the rules.
+/// The placement rules for all threads, and the problems with them. The routers set the rules.
 #[derive(Debug, Default)]
 pub struct SharedPlacement {
     rules: Mutex<RuleSet>,

@@ -15,9 +15,10 @@ pub(crate) struct Places {
     clients_max: usize,
     /// Sockets for single clients have descriptors below this number. The rest is reserved for other files.
     descriptor_end: AtomicI32,
-    /// That of the last new client. The system assigns the lowest free number, so all lower ones were in use.
+    /// The descriptor of the last new client. The system assigns the lowest free number, so all
+    /// lower ones were in use.
     last_descriptor: AtomicI32,
-    /// By worker.
+    /// The offers of each worker.
     offers: Vec<Offers>,
 }
 

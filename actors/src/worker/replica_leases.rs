@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::worker::lease::Lease;
 
-/// See the module.
+/// The time until which each replica of a Redis Cluster may serve reads.
 #[derive(Debug)]
 pub struct ReplicaLeases {
     /// The start of the proxy.

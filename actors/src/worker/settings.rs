@@ -50,7 +50,8 @@ impl Settings {
     /// The user of `acl_file` that replaces the user of the proxy.
     #[must_use]
     pub fn default_user(&self) -> Option<Arc<AclUser>> {
-        self.file_user("default").filter(|_| self.session_credentials.password.is_empty())
+        let user = self.file_user("default")?;
+        if self.session_credentials.password.is_empty() { Some(user) } else { None }
     }
 
     /// The limits of request framing for an authenticated client.

@@ -89,7 +89,8 @@ pub(crate) struct WorkerServers {
     pub(crate) gates: Gates,
     /// A primary is lost or silent, answers again, or has left requests in `returned`. The router resets it.
     pub(crate) has_outage_news: Cell<bool>,
-    /// The router takes them before it routes any other request. BOUND: they hold credit of their sessions.
+    /// The requests that connections have returned. The router takes them before it routes any
+    /// other request. BOUND: they hold credit of their sessions.
     pub(crate) returned: RefCell<Vec<ReturnedBatch>>,
     /// Requests may wait in the router, for an outage or for their slot. The router updates it.
     pub(crate) is_holding: Cell<bool>,

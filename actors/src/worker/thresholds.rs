@@ -17,7 +17,7 @@ const SLOWER_THAN: &str = "slowlog-log-slower-than";
 const LEN_MAX: &str = "slowlog-max-len";
 const LATENCY: &str = "latency-monitor-threshold";
 
-/// See the module.
+/// The limits of SLOWLOG and LATENCY, which CONFIG SET can change while the proxy runs.
 #[derive(Debug)]
 pub struct Thresholds {
     slower_than_us: AtomicI64,

@@ -40,20 +40,22 @@ pub(super) struct Position {
 }
 
 impl Position {
-    /// From the INFO of a primary. One that was just made a replica keeps its position until it has reached its new primary,
-    /// unless it accepts writes, which its offset would not count.
+    /// The position in the INFO of a primary. A server that was just made a replica keeps its
+    /// position until it has reached its new primary, unless it accepts writes, which its offset
+    /// would not count.
     fn of_primary(info: &str) -> Option<Self> {
         let has = |name, value| info_field(info, name) == Some(value);
         let is_unchanged =
             has("master_link_down_since_seconds", "-1") && has("slave_read_only", "1");
-        Self::of(info).filter(|_| has("role", "master") || is_unchanged)
+        if has("role", "master") || is_unchanged { Self::of(info) } else { None }
     }
 
-    /// From the INFO of a former primary that had this position. If it still has it, it has loaded no snapshot since, so its
-    /// current position includes all writes that it has executed.
+    /// The current position in the INFO of a former primary that had this position. If the server
+    /// still has this position, it has loaded no snapshot since, so its current position includes
+    /// all writes that it has executed.
     fn continued(&self, info: &str) -> Option<Self> {
-        Self::of(info)
-            .filter(|_| info_field(info, "slave_read_only") == Some("1") && self.is_in(info))
+        let is_read_only = info_field(info, "slave_read_only") == Some("1");
+        if is_read_only && self.is_in(info) { Self::of(info) } else { None }
     }
 
     fn of(info: &str) -> Option<Self> {
@@ -61,7 +63,8 @@ impl Position {
         Some(Self { id: info_field(info, "master_replid")?.to_owned(), offset })
     }
 
-    /// Whether the server with this INFO has it. After a promotion, the id is its second one.
+    /// Whether the server with this INFO has reached this position. After a promotion, the id of
+    /// the position is the server's second replication id.
     fn is_in(&self, info: &str) -> bool {
         let end = |id, offset| {
             info_field(info, id).filter(|id| *id == self.id)?;
@@ -96,7 +99,7 @@ pub(super) struct Confirmer {
     gate: Rc<Gate>,
     /// What the current confirmation needs.
     goal: RefCell<Option<Position>>,
-    /// The replicas for which it waits.
+    /// The replicas for which the current confirmation waits.
     awaited: RefCell<Vec<BackendAddr>>,
     /// The current confirmation has found that the server has ended, or has been replaced.
     is_primary_lost: Cell<bool>,
@@ -117,7 +120,7 @@ impl Confirmer {
     pub(super) async fn run(self) {
         let Self { worker, gate, .. } = &self;
         let limit = Some(worker.settings.config.backend_recv_timeout)
-            .filter(|it| !it.is_zero())
+            .filter(|limit| !limit.is_zero())
             .unwrap_or(LONG_TIME);
         let has_waiters = || !gate.waiters.borrow().is_empty();
         while timeout(LONG_TIME, gate.woken.notified()).await.is_ok() || has_waiters() {
@@ -168,7 +171,9 @@ impl Confirmer {
         });
     }
 
-    /// Without a lease, the dashboard changes the sets without this proxy. It sends the current ones before the next lease.
+    /// Repeats the confirmation until one ends while the proxy has its lease. Without a lease, the
+    /// dashboard changes the in-sync sets without this proxy. It sends the current sets before the
+    /// next lease.
     async fn confirm_with_lease(&self) -> bool {
         while self.confirm().await {
             self.worker.clock.refresh();
@@ -255,7 +260,7 @@ impl Confirmer {
         let (goal, answers) =
             try_join(goal, join_all(replicas.iter().map(ask)).map(Ok)).await.ok()?;
         let have_goal = Vec::from_iter(
-            answers.iter().map(|it| it.as_ref().is_some_and(|(info, _)| goal.is_in(info))),
+            answers.iter().map(|answer| answer.as_ref().is_some_and(|(info, _)| goal.is_in(info))),
         );
         pace.note(
             answers.iter().flatten().map(|(_, time)| *time).max(),
@@ -271,7 +276,8 @@ impl Confirmer {
         replica: &BackendAddr,
         id: &Arc<str>,
     ) -> Option<()> {
-        let (mut goal, begun) = (self.goal().await?, Instant::now());
+        let mut goal = self.goal().await?;
+        let begun = Instant::now();
         for count in 1.. {
             match self.info(replica, Some(id), "replication").await {
                 Ok(info) if goal.is_in(&info) => break,
@@ -353,7 +359,8 @@ impl Confirmer {
     ) -> Result<String, ClientError> {
         let limit = self.worker.settings.config.backend_connect_timeout;
         let open = || {
-            let (addr, shared) = (addr.clone(), Arc::clone(&self.worker.shared));
+            let addr = addr.clone();
+            let shared = Arc::clone(&self.worker.shared);
             within(limit, async move { identify(&addr, &shared).await })
         };
         let question = async |(client, run_id): &mut Conn| {
@@ -376,7 +383,8 @@ async fn settle(
     confirmation: impl Future<Output = bool>,
     mut finish: impl FnMut(Waiter, Option<bool>),
 ) {
-    let (mut confirmation, mut result) = (pin!(confirmation), None);
+    let mut confirmation = pin!(confirmation);
+    let mut result = None;
     for waiter in waiters {
         if result.is_none() {
             result = timeout_at(waiter.since + limit, &mut confirmation).await.ok();

@@ -18,11 +18,11 @@ const OVERLAP_MAX: u32 = 4;
 /// The shortest of so many round trips counts, because the others include the load.
 const WINDOW: u32 = 32;
 
-/// See the module.
+/// Decides how the next confirmations of a gate overlap, from the results of the last ones.
 #[derive(Default)]
 pub(super) struct Pace {
     late_ones: Cell<u32>,
-    /// The confirmations that may run beside one.
+    /// How many further confirmations may run beside the first one.
     further: Cell<u32>,
     /// The number of round trips in this window, and the shortest.
     window: Cell<(u32, Option<Duration>)>,
@@ -48,7 +48,7 @@ impl Pace {
             .update(|left| if has_missed { LATE_AFTER_MISS } else { left.saturating_sub(1) });
         let Some(time) = round_trip else { return };
         let (count, shortest) = self.window.take();
-        let shortest = shortest.map_or(time, |it| it.min(time));
+        let shortest = shortest.map_or(time, |shortest| shortest.min(time));
         if count + 1 < WINDOW {
             return self.window.set((count + 1, Some(shortest)));
         }

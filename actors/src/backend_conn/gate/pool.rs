@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// The connections of a gate to one server. Confirmers take turns to use them.
 pub(super) struct Pool<C> {
     idle: RefCell<Vec<C>>,
     /// One for each connection, and one if there is none: its holder opens the first.
@@ -26,8 +26,12 @@ pub(super) struct Pool<C> {
 
 impl<C> Default for Pool<C> {
     fn default() -> Self {
-        let (idle, count, is_growing) = Default::default();
-        Self { idle, turns: Semaphore::new(1), count, is_growing }
+        Self {
+            idle: RefCell::default(),
+            turns: Semaphore::new(1),
+            count: Cell::new(0),
+            is_growing: Cell::new(false),
+        }
     }
 }
 
@@ -91,8 +95,11 @@ struct Turn<'a, C> {
 impl<C> Drop for Turn<'_, C> {
     fn drop(&mut self) {
         let count = &self.pool.count;
-        if self.is_lent && count.replace(count.get() - 1) > 1 {
-            self.permit.take().into_iter().for_each(SemaphorePermit::forget);
+        if self.is_lent
+            && count.replace(count.get() - 1) > 1
+            && let Some(permit) = self.permit.take()
+        {
+            permit.forget();
         }
     }
 }

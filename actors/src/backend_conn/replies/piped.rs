@@ -32,10 +32,14 @@ pub(super) fn pass_on(conn: &mut BackendConnActor) -> Option<()> {
         return None;
     }
     let reply_to = run.reply_to.as_ref().filter(|reply_to| reply_to.is_session())?;
-    let (io, is_begun) = (conn.io.as_ref()?, conn.replies.is_front_begun);
-    let remaining = match is_begun {
-        true => conn.replies.framer.bytes_to_end().filter(|_| !conn.replies.is_push)?,
-        false => large_len(peek(io, &mut [0; 16]))?,
+    let io = conn.io.as_ref()?;
+    let is_begun = conn.replies.is_front_begun;
+    let remaining = if !is_begun {
+        large_len(peek(io, &mut [0; 16]))?
+    } else if conn.replies.is_push {
+        return None;
+    } else {
+        conn.replies.framer.bytes_to_end()?
     };
     let pipe = conn.worker.io.pipes.fill(io, remaining.min(PIECE_BYTES_MAX))?;
     let missing = remaining - pipe.bytes();

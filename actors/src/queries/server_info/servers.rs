@@ -41,7 +41,7 @@ const INFO_BYTES_MAX: usize = 1024 * 1024;
 pub(crate) struct ServersReport {
     /// The number of primaries, including sources of migrating slots.
     pub(crate) count: usize,
-    /// Those that have answered, sorted by address.
+    /// The INFO of the servers that have answered, sorted by address.
     pub(crate) answers: Vec<ServerInfo>,
 }
 
@@ -84,8 +84,13 @@ pub(super) struct Servers {
 
 impl Servers {
     pub(super) fn new(settings: Arc<Settings>, topology: Addr<TopologyActor>) -> Self {
-        let (open, silent_until) = (HashMap::new(), HashMap::new());
-        Self { settings, topology, open, silent_until, used: Instant::now() }
+        Self {
+            settings,
+            topology,
+            open: HashMap::new(),
+            silent_until: HashMap::new(),
+            used: Instant::now(),
+        }
     }
 
     /// Asks all primaries, and returns when all have answered or the deadline has passed.

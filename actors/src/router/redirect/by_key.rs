@@ -20,7 +20,7 @@ use crate::servers::Servers;
 /// How long a request waits for the end of the migration, in milliseconds.
 const WAIT_MS: u64 = 500;
 
-/// For this time after a request was split, those for the same slot do not wait.
+/// For this time after a request was split, other requests for the same slot do not wait.
 pub(super) const STALLED_MS: u64 = 10_000;
 
 /// The request of a client has its reply.
@@ -38,7 +38,9 @@ impl Handler<PartsAnswered> for RouterActor {
 
 /// Sends one request per key if a request has waited long enough and can be split. Returns whether it has done so.
 pub(super) fn send(router: &mut RouterActor, reply_to: &ReplyTo, refused: &Refused) -> bool {
-    let (worker, request, now_ms) = (&router.worker, refused.request, router.worker.clock.now_ms());
+    let worker = &router.worker;
+    let request = refused.request;
+    let now_ms = router.worker.clock.now_ms();
     let stalled = &mut router.redirected.stalled;
     let Some(me) = router.me.clone() else { return false };
     if now_ms < refused.since_ms + WAIT_MS && !stalled.contains_key(&request.slot) {
@@ -57,10 +59,11 @@ pub(super) fn send(router: &mut RouterActor, reply_to: &ReplyTo, refused: &Refus
     // `end` invalidates the keys that CLIENT CACHING has marked.
     let mode = ConnMode { is_marked: false, ..refused.mode };
     let servers = Servers::new(worker, &me, mode);
-    let (worker, reply_to) = (worker.clone(), reply_to.clone());
+    let worker = worker.clone();
+    let reply_to = reply_to.clone();
     net::spawn(async move {
         let requests =
-            parts.iter().map(|it| (it.slot, data.get(it.range.clone()).unwrap_or_default()));
+            parts.iter().map(|part| (part.slot, data.get(part.range.clone()).unwrap_or_default()));
         for (part, reply) in
             servers.forward_each_in(mode, Access::Write, requests).await.into_iter().enumerate()
         {

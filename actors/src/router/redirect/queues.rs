@@ -18,7 +18,8 @@ use crate::router::batch::BatchContext;
 /// The time limit for a request that no node accepts, in milliseconds.
 pub(in crate::router) const REDIRECTED_MS_MAX: u64 = 10_000;
 
-/// The same if the cluster does not serve its slot. During a planned failover, this takes a moment.
+/// The time limit for a request whose slot the cluster does not serve, in milliseconds. During a
+/// planned failover, a slot is not served for a moment.
 const DOWN_MS_MAX: u64 = 2_000;
 
 /// How often a queue is compared with the slot table, in milliseconds.
@@ -27,7 +28,7 @@ const COMPARED_MS: u64 = 20;
 /// The redirected requests of all clients.
 #[derive(Default)]
 pub(in crate::router) struct Redirected {
-    /// By client.
+    /// The queue of each client that has redirected requests.
     pub(super) queues: HashMap<usize, Queue>,
     /// The clients whose next request is sent with the next tick.
     pub(super) paused: Vec<usize>,
@@ -74,7 +75,7 @@ pub(super) struct Refused {
     /// The primary of its slot in the table when it was refused.
     pub(super) owner: Option<BackendAddr>,
     pub(super) overtaken: Overtaken,
-    /// Only for a script. Set if it must not be sent again.
+    /// Only a script has this cell. It is set if the script must not be sent again.
     pub(super) script: Option<Rc<OnceCell<ScriptOutcome>>>,
     /// The reply if it is overtaken, because the node has only refused the transaction around this script.
     pub(super) transaction_error: Option<Bytes>,
@@ -188,7 +189,7 @@ impl Refused {
         }
     }
 
-    /// Why it must not be sent again.
+    /// Why the request must not be sent again; `None` if it may be.
     pub(super) fn failure(&self, progress_ms: u64, now_ms: u64) -> Option<RequestFailure> {
         let waited_ms = now_ms.saturating_sub(self.since_ms.max(progress_ms));
         if self.overtaken.is_set() {

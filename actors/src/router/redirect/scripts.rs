@@ -80,7 +80,10 @@ fn decide(error: Bytes, exists: &[u8], was_accepted_before: bool) -> Option<Scri
 
 /// Sends an error to the client if the script may have run, or would run too late. Returns whether it has done so.
 pub(super) fn pass_on(worker: &Worker, refused: &Refused, reply_to: &ReplyTo) -> bool {
-    let error = refused.transaction_error.clone().filter(|_| refused.overtaken.is_set());
+    let error = match &refused.transaction_error {
+        Some(error) if refused.overtaken.is_set() => Some(error.clone()),
+        _ => None,
+    };
     let outcome = refused.script.as_ref().and_then(|outcome| outcome.get()).cloned();
     let Some(outcome) = outcome.or(error.map(ScriptOutcome::Returned)) else { return false };
     match outcome {

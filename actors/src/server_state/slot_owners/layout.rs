@@ -35,7 +35,7 @@ impl SlotServers {
     }
 }
 
-/// See the module.
+/// The servers that have the keys of each range of slots: the primary, and the source of a migration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Layout {
     key_space: KeySpace,
@@ -50,7 +50,8 @@ impl Layout {
         slots: impl Iterator<Item = T>,
         servers_of: impl Fn(&T) -> SlotServers,
     ) -> Self {
-        let (mut ranges, mut last) = (Vec::new(), None);
+        let mut ranges = Vec::new();
+        let mut last = None;
         for (slot, item) in key_space.slots().zip(slots) {
             if last.as_ref() != Some(&item) {
                 ranges.push((slot, servers_of(&item)));

@@ -95,7 +95,8 @@ impl Series {
     /// The samples of several workers as one series.
     #[must_use]
     pub fn joined<'s>(series: impl Iterator<Item = &'s Self>) -> Self {
-        let (mut samples, mut worst_ms) = (Vec::new(), 0);
+        let mut samples = Vec::new();
+        let mut worst_ms = 0;
         for one in series {
             samples.extend(one.samples.iter().copied());
             worst_ms = worst_ms.max(one.worst_ms);

@@ -113,8 +113,9 @@ pub(crate) async fn arrive(
     let switch = Switch::new(&client.borrow(), &subscriptions, Side::New);
     let subscribers = &switch.subscribers;
     let source = subscriptions.source.as_ref().and_then(|addr| id_of(subscribers, addr));
-    let is_source_unused =
-        || subscribers.state.borrow().topics.keys().all(|it| it.kind == TopicKind::SlotChannel);
+    let is_source_unused = || {
+        subscribers.state.borrow().topics.keys().all(|topic| topic.kind == TopicKind::SlotChannel)
+    };
     if source.is_some() && is_source_unused() {
         subscribers.source.set(source);
     }
@@ -138,7 +139,8 @@ pub(crate) async fn arrive(
 
 /// The subscriptions of a client, with a marker for each server from which it receives messages.
 fn describe(client: &ClientTopics) -> Result<HandedSubscriptions, &'static str> {
-    let (subscribers, worker) = (&client.subscribers, &client.subscribers.worker);
+    let subscribers = &client.subscribers;
+    let worker = &client.subscribers.worker;
     let has_slot_markers = worker.shared.is_redis_at_least(SLOT_CHANNELS_SINCE);
     if worker.servers.is_cluster && !has_slot_markers {
         return Err("the cluster has no shard channels");
@@ -167,7 +169,8 @@ fn describe(client: &ClientTopics) -> Result<HandedSubscriptions, &'static str> 
         client.of_kind(kind).iter().map(|topic| topic.name.to_vec()).collect()
     };
     let has_source = client.active.iter().any(|topic| topic.kind != TopicKind::SlotChannel);
-    let source = subscribers.source.get().filter(|_| worker.servers.is_cluster && has_source);
+    let source =
+        if worker.servers.is_cluster && has_source { subscribers.source.get() } else { None };
     Ok(HandedSubscriptions {
         channels: names(TopicKind::Channel),
         patterns: names(TopicKind::Pattern),
@@ -203,13 +206,15 @@ impl Switch {
         });
         let room = subscribers.worker.settings.config.session_output_bytes_max;
         let divider = Divider::new(side, markers.collect(), room, client.reply_to.clone());
-        let (client, divider) = (client.record.id, Rc::new(divider));
+        let client = client.record.id;
+        let divider = Rc::new(divider);
         Self { subscribers, client, topics: topics.collect(), divider }
     }
 
     /// The channels of the markers. Without a cluster, all servers use the same one.
     fn marker_topics(&self) -> Vec<Topic> {
-        let mut topics: Vec<_> = self.divider.markers.iter().map(|(_, it)| it.clone()).collect();
+        let mut topics: Vec<_> =
+            self.divider.markers.iter().map(|(_, topic)| topic.clone()).collect();
         topics.dedup();
         topics
     }
@@ -231,9 +236,10 @@ impl Switch {
     fn set_tap<'t>(&self, topics: impl Iterator<Item = &'t Topic>, tap: Option<&Tap>) {
         let state = &mut *self.subscribers.state.borrow_mut();
         for topic in topics {
-            let members = state.topics.get_mut(topic);
-            if let Some(member) = members.and_then(|it| it.clients.get_mut(&self.client)) {
-                member.tap = tap.cloned();
+            if let Some(audience) = state.topics.get_mut(topic)
+                && let Some(subscription) = audience.clients.get_mut(&self.client)
+            {
+                subscription.tap = tap.cloned();
             }
         }
     }
