@@ -26,7 +26,8 @@ const INTERFACES: &str = "/sys/class/net";
 pub const PROOF_HEADER: &str = "keyway-proof";
 
 /// Why a dashboard may have refused a correct login.
-pub const THROTTLED_TEXT: &str = "this address has sent too many wrong passwords, so even a correct one may be refused: wait some seconds";
+pub const THROTTLED_TEXT: &str = "this address has sent too many wrong passwords, so even a \
+    correct one may be refused: wait some seconds";
 
 /// The bytes of the hash that an xauth contains, as hexadecimal digits.
 const XAUTH_BYTES: usize = 16;
@@ -45,7 +46,8 @@ pub fn proxy_xauth(product_name: &str, product_auth: &Secret, token: &str) -> Se
 /// with the xauth of one proxy could obtain those of all proxies.
 #[must_use]
 pub fn fleet_proof(product_name: &str, password: &Secret, proxies: &[String]) -> Secret {
-    let (password, proxies) = (password.expose(), proxies.join(","));
+    let password = password.expose();
+    let proxies = proxies.join(",");
     xauth(&format!("Keyway-Proxies-[{product_name}]-[{password}]-[{proxies}]"))
 }
 

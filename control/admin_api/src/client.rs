@@ -162,7 +162,8 @@ impl ProxyClient {
         product_name: &str,
         password: &Secret,
     ) -> AuthenticatedClient {
-        let (product_name, password) = (product_name.to_owned(), password.clone());
+        let product_name = product_name.to_owned();
+        let password = password.clone();
         AuthenticatedClient { client: self, xauth, product_name, password }
     }
 

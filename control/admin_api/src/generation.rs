@@ -142,7 +142,8 @@ impl Announcement {
     /// What a proxy keeps when it has executed the update.
     #[must_use]
     pub fn joined(&self) -> Joined {
-        let (dashboard, generation) = (self.dashboard.clone(), self.generations.current());
+        let dashboard = self.dashboard.clone();
+        let generation = self.generations.current();
         Joined { dashboard, generation, groups: Vec::new() }
     }
 }

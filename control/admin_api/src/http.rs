@@ -60,7 +60,8 @@ impl HttpError {
     }
 }
 
-/// See the module. A client cannot be sent to another thread.
+/// An HTTP/1.1 client that keeps its connections and follows no redirects. It cannot be sent to
+/// another thread.
 #[derive(Clone)]
 pub struct HttpClient(Client);
 

@@ -12,12 +12,12 @@ use crate::slots::SlotForm;
 
 /// The end of the refusal of a migration because clients use scripts. A client that has the consent of its user repeats the
 /// request with `allow_scripts`.
-pub const SCRIPTS_ADVICE: &str = "Stop these clients during the migration, or make sure that their scripts declare all \
-    keys (docs/reference/slot-moves.md). Then confirm with `--yes`";
+pub const SCRIPTS_ADVICE: &str = "Stop these clients during the migration, or make sure that their \
+    scripts declare all keys (docs/reference/slot-moves.md). Then confirm with `--yes`";
 
 /// Precedes [`SCRIPTS_ADVICE`] if the slots are not copied.
-pub const SCRIPTS_RISK: &str = "While keys move one by one, a script only finds the keys that it declares. Others seem to \
-    be missing, even with the same hash tag, and their data can be lost";
+pub const SCRIPTS_RISK: &str = "While keys move one by one, a script only finds the keys that it \
+    declares. Others seem to be missing, even with the same hash tag, and their data can be lost";
 
 /// The end of the refusal to delete stray keys that may be the only copies. A client that has the consent of its user repeats
 /// the request with `allow_key_loss`.
@@ -85,7 +85,8 @@ impl From<CopyPhase> for CopyReport {
 
 impl fmt::Display for CopyReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (seconds, tenths) = (self.lag_ms / 1000, self.lag_ms % 1000 / 100);
+        let seconds = self.lag_ms / 1000;
+        let tenths = self.lag_ms % 1000 / 100;
         match self.phase {
             CopyPhase::Starting => f.write_str("waiting for the snapshot"),
             CopyPhase::Copying => write!(f, "copying, lag {seconds}.{tenths} s"),

@@ -101,7 +101,7 @@ pub struct PlacementAdvice {
     /// Whether they work with the suggested rules.
     #[serde(flatten)]
     pub judgement: Judgement,
-    /// The same for the current rules.
+    /// Whether the clients work with the current rules.
     pub current: Judgement,
     /// For how long all proxies have recorded their requests.
     pub recorded_seconds: u64,
@@ -140,7 +140,8 @@ pub struct AdvisedRule {
     pub keys: u64,
     /// The part of all requests with keys that it puts into its busiest slot, from 0 to 1. `None`: none was seen.
     pub requests: Option<f64>,
-    /// The same for `keys`. `None`: none was counted.
+    /// The part of all keys that the rule puts into its fullest slot, from 0 to 1. `None`: no key
+    /// was counted.
     #[serde(default)]
     pub share: Option<f64>,
     /// The requests that need it.
@@ -163,12 +164,15 @@ pub struct SpreadablePrefix {
 /// The commands of several proxies, each once, the most frequent first.
 pub fn joined_commands(all: impl IntoIterator<Item = UnreadyCommand>) -> Vec<UnreadyCommand> {
     let mut joined: Vec<UnreadyCommand> = Vec::new();
-    for one in all {
-        match joined.iter_mut().find(|it| it.command == one.command && it.reason == one.reason) {
-            Some(known) => known.calls = known.calls.saturating_add(one.calls),
-            None => joined.push(one),
+    for command in all {
+        let is_same = |known: &UnreadyCommand| {
+            known.command == command.command && known.reason == command.reason
+        };
+        match joined.iter_mut().find(|known| is_same(known)) {
+            Some(known) => known.calls = known.calls.saturating_add(command.calls),
+            None => joined.push(command),
         }
     }
-    joined.sort_by_key(|one| std::cmp::Reverse(one.calls));
+    joined.sort_by_key(|command| std::cmp::Reverse(command.calls));
     joined
 }

@@ -19,7 +19,11 @@ pub struct Explanation {
 }
 
 macro_rules! kinds {
-    ($($subject:literal { $($kind:ident = $name:literal, $meaning:literal, $effect:literal, $advice:literal;)* })*) => {
+    ($(
+        $subject:literal {
+            $($kind:ident = $name:literal, $meaning:literal, $effect:literal, $advice:literal;)*
+        }
+    )*) => {
         /// What a problem or a warning is about.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum ProblemKind {
@@ -37,12 +41,16 @@ macro_rules! kinds {
         }
 
         /// All kinds, by their subjects.
-        pub const EXPLANATIONS: &[(&str, &[super::Explanation])] = &[$(($subject, &[$(super::Explanation {
-            kind: ProblemKind::$kind,
-            meaning: $meaning,
-            effect: $effect,
-            advice: $advice,
-        },)*]),)*];
+        pub const EXPLANATIONS: &[(&str, &[super::Explanation])] = &[$(
+            ($subject, &[$(
+                super::Explanation {
+                    kind: ProblemKind::$kind,
+                    meaning: $meaning,
+                    effect: $effect,
+                    advice: $advice,
+                },
+            )*]),
+        )*];
     };
 }
 

@@ -401,5 +401,5 @@ pub struct FailoverReport {
 /// The beginning of the action of an event that warns about an accepted order.
 pub const WARNING_PREFIX: &str = "warning: ";
 
-/// The same warning is not added again within so many seconds.
+/// A warning is not added to the events again within this many seconds.
 pub const WARNING_SECONDS: u64 = 30;

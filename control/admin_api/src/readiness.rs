@@ -85,7 +85,8 @@ impl fmt::Display for OtherClient {
         if command.is_empty() {
             return write!(
                 f,
-                "{client} on {addr} keeps an idle connection to {server}, and may be an application or an older proxy"
+                "{client} on {addr} keeps an idle connection to {server}, and may be an \
+                 application or an older proxy"
             );
         }
         write!(f, "{client} on {addr} sends {command} directly to {server}")?;
@@ -136,7 +137,7 @@ impl ReadinessReport {
         if !usage.scripts.is_empty() && !self.has_scripts() {
             self.commands.push(earlier(
                 "eval",
-                usage.scripts.values().fold(0, |sum, it| it.calls.saturating_add(sum)),
+                usage.scripts.values().fold(0, |sum, script| script.calls.saturating_add(sum)),
                 true,
             ));
         }

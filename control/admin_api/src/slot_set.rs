@@ -59,8 +59,11 @@ impl SlotSet {
     pub fn parse(text: &str, key_space: KeySpace) -> Result<Self, String> {
         let number = |text: &str| -> Result<u16, String> {
             let wrong = || not_a_slot(text, key_space);
-            let is_plain = text.bytes().all(|byte| byte.is_ascii_digit());
-            let number: u16 = text.parse().ok().filter(|_| is_plain).ok_or_else(wrong)?;
+            // `parse` alone would accept a sign.
+            if !text.bytes().all(|byte| byte.is_ascii_digit()) {
+                return Err(wrong());
+            }
+            let number: u16 = text.parse().map_err(|_| wrong())?;
             key_space.slot(number).map(SlotId::number).ok_or_else(wrong)
         };
         let mut slots = Vec::new();
@@ -80,7 +83,7 @@ impl SlotSet {
     /// Checks that a key space has all slots of the set.
     ///
     /// # Errors
-    /// Names the last slot.
+    /// The key space does not have the highest slot of the set. The text names that slot.
     pub fn check(&self, key_space: KeySpace) -> Result<(), String> {
         match self.0.last() {
             Some(last) if last.number() > key_space.last_slot() => {

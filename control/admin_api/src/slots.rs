@@ -141,7 +141,8 @@ impl SlotForm {
             return Err(SlotError::Migration { slot: number });
         }
         let source_group = group(self.migrate_from_group_id)?;
-        let (keeps_target, has_user) = (self.migrate_keeps_target, self.migrate_source_user);
+        let keeps_target = self.migrate_keeps_target;
+        let has_user = self.migrate_source_user;
         let allows_eviction = self.migrate_allows_eviction;
         let source = source.map(|addr| SlotSource {
             addr,

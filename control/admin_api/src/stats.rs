@@ -219,7 +219,8 @@ impl Runtime {
     /// Workers are reported as processors, threads as goroutines.
     #[must_use]
     pub fn of(usage: &ProcessUsage, workers: u64, buffered_bytes: u64) -> Self {
-        let (alloc, sys) = (usage.vm_rss, usage.vm_size);
+        let alloc = usage.vm_rss;
+        let sys = usage.vm_size;
         Self {
             general: RuntimeMemory { alloc, sys, ..RuntimeMemory::default() },
             heap: RuntimeHeap { alloc, sys, inuse: alloc, ..RuntimeHeap::default() },

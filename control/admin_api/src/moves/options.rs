@@ -45,12 +45,11 @@ impl MoveOptions {
     /// The fields that do not have their default.
     #[must_use]
     pub fn changed(&self) -> Map<String, Value> {
-        let [Value::Object(mut own), default] =
-            [self, &Self::default()].map(|it| serde_json::json!(it))
-        else {
+        let Value::Object(mut fields) = serde_json::json!(self) else {
             return Map::new();
         };
-        own.retain(|name, value| default.get(name) != Some(value));
-        own
+        let defaults = serde_json::json!(Self::default());
+        fields.retain(|name, value| defaults.get(name) != Some(value));
+        fields
     }
 }

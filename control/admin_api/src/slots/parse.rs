@@ -36,7 +36,8 @@ pub struct ParseError {
 
 impl ParseError {
     fn of(name: &str, element: Option<usize>, error: &serde_json::Error) -> Self {
-        let (line, column) = (error.line(), error.column());
+        let line = error.line();
+        let column = error.column();
         Self { name: name.to_owned(), line, column, element, text: without_position(error) }
     }
 }
@@ -57,8 +58,8 @@ pub fn parse_file(
     let head = Head::of(text).map_err(|error| ParseError::of(name, None, &error))?;
     if head.format > SAVED_FORMAT {
         let text = format!(
-            "it has format {}, and this version of Keyway only reads formats up to {SAVED_FORMAT}: use the \
-             newer version that wrote it",
+            "it has format {}, and this version of Keyway only reads formats up to {SAVED_FORMAT}: \
+             use the newer version that wrote it",
             head.format
         );
         return Err(ParseError { name: name.to_owned(), line: 1, column: 1, element: None, text });
@@ -101,6 +102,18 @@ fn without_position(error: &serde_json::Error) -> String {
     let position = format!(" at line {} column {}", error.line(), error.column());
     text.strip_suffix(&position).unwrap_or(&text).to_owned()
 }
+/// Why the values of a slot are invalid.
+#[derive(Debug, Error)]
+enum InvalidSlot {
+    #[error("slot `{0}` has replicas but no `backend_addr`")]
+    ReplicasWithoutPrimary(u16),
+    #[error("slot `{0}` has a `migrate_from` but no `backend_addr`")]
+    SourceWithoutPrimary(u16),
+    #[error("`forward_method` is 0 (sync) or 1 (semi-async), not {0}")]
+    ForwardMethod(i64),
+    #[error("{reason}")]
+    Address { reason: String },
+}
 
 /// The form of a slot in a file or in a request.
 trait Element {
@@ -111,7 +124,7 @@ trait Element {
     fn read<'de, D: Deserializer<'de>>(json: D, key_space: KeySpace) -> Result<SlotForm, D::Error>;
 
     /// Checks the values.
-    fn check(slot: &SlotForm) -> Result<(), String>;
+    fn check(slot: &SlotForm) -> Result<(), InvalidSlot>;
 }
 
 /// A slot in a file.
@@ -124,7 +137,7 @@ impl Element for FileSlot {
         SlotForm::deserialize(json)
     }
 
-    fn check(slot: &SlotForm) -> Result<(), String> {
+    fn check(slot: &SlotForm) -> Result<(), InvalidSlot> {
         check_file_slot(slot)
     }
 }
@@ -192,27 +205,28 @@ fn no_slot(id: i64, key_space: KeySpace) -> String {
     format!("slot `{id}` does not exist, slots are 0 to {}", key_space.last_slot())
 }
 
-fn check_file_slot(slot: &SlotForm) -> Result<(), String> {
+fn check_file_slot(slot: &SlotForm) -> Result<(), InvalidSlot> {
     check_forward_method(slot)?;
     let replicas = slot.replica_groups.iter().flatten();
     if slot.backend_addr.is_empty() && replicas.clone().next().is_some() {
-        return Err(format!("slot `{}` has replicas but no `backend_addr`", slot.id));
+        return Err(InvalidSlot::ReplicasWithoutPrimary(slot.id));
     }
     if !slot.migrate_from.is_empty() && slot.backend_addr.is_empty() {
-        return Err(format!("slot `{}` has a `migrate_from` but no `backend_addr`", slot.id));
+        return Err(InvalidSlot::SourceWithoutPrimary(slot.id));
     }
     let named = [&slot.backend_addr, &slot.migrate_from];
     let primaries = named.into_iter().filter(|addr| !addr.is_empty());
     for text in primaries.chain(replicas).filter(|text| !text.starts_with('/')) {
-        config::check_server(text).map_err(|error| error.to_string())?;
+        config::check_server(text)
+            .map_err(|error| InvalidSlot::Address { reason: error.to_string() })?;
     }
     Ok(())
 }
 
-fn check_forward_method(slot: &SlotForm) -> Result<(), String> {
+fn check_forward_method(slot: &SlotForm) -> Result<(), InvalidSlot> {
     match slot.forward_method {
         0 | 1 => Ok(()),
-        other => Err(format!("`forward_method` is 0 (sync) or 1 (semi-async), not {other}")),
+        other => Err(InvalidSlot::ForwardMethod(other.into())),
     }
 }
 

@@ -9,7 +9,7 @@ use std::fmt;
 use routing::KeySpace;
 use serde::de::{Deserializer, Error as _, IgnoredAny, MapAccess, Visitor};
 
-use super::{Element, check_forward_method, no_slot};
+use super::{Element, InvalidSlot, check_forward_method, no_slot};
 use crate::slots::SlotForm;
 
 /// The known keys.
@@ -38,7 +38,7 @@ impl Element for RequestSlot {
         json.deserialize_map(Keys(key_space))
     }
 
-    fn check(slot: &SlotForm) -> Result<(), String> {
+    fn check(slot: &SlotForm) -> Result<(), InvalidSlot> {
         check_forward_method(slot)
     }
 }
