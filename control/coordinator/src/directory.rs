@@ -258,7 +258,8 @@ impl Files {
         work: impl Fn(&Self) -> io::Result<T> + Clone + Send + 'static,
     ) -> io::Result<T> {
         loop {
-            let (files, work) = (Arc::clone(self), work.clone());
+            let files = Arc::clone(self);
+            let work = work.clone();
             let attempt = run(move || {
                 let Some(_lock) = try_lock(&files.root.join(LOCK), mode)? else {
                     return Ok(Attempt::Busy);

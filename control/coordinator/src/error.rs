@@ -63,8 +63,8 @@ pub enum CoordinatorError {
     },
     /// No answer in time. A change may have been made.
     #[error(
-        "no answer from the coordinator within {after:?} to {action} node `{path}`; a change may have \
-         been made, read the node again"
+        "no answer from the coordinator within {after:?} to {action} node `{path}`; a change may \
+         have been made, read the node again"
     )]
     Deadline {
         /// The operation.
@@ -76,8 +76,8 @@ pub enum CoordinatorError {
     },
     /// The connection was lost. A change may have been made.
     #[error(
-        "lost the connection to the coordinator while asking to {action} node `{path}` ({cause}); a change \
-         may have been made, read the node again"
+        "lost the connection to the coordinator while asking to {action} node `{path}` ({cause}); \
+         a change may have been made, read the node again"
     )]
     Interrupted {
         /// The operation.
@@ -112,8 +112,8 @@ pub enum CoordinatorError {
     },
     /// A newer version wrote the data.
     #[error(
-        "{what} has format {format}, and this version of Keyway only reads formats up to {known}: use the newer \
-         version that wrote it"
+        "{what} has format {format}, and this version of Keyway only reads formats up to {known}: \
+         use the newer version that wrote it"
     )]
     Newer {
         /// The file or the nodes.

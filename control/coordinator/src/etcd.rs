@@ -103,9 +103,12 @@ impl EtcdSession {
         let (client, lease, sent) = timeout(timeouts.connect, connect)
             .await
             .map_err(|_| unreachable(format!("no session after {:?}", timeouts.connect)))?
-            .map_err(|error| match refusal(&error) {
-                true => CoordinatorError::Refused { at: addrs.to_owned() },
-                false => unreachable(cause(&error)),
+            .map_err(|error| {
+                if refusal(&error) {
+                    CoordinatorError::Refused { at: addrs.to_owned() }
+                } else {
+                    unreachable(cause(&error))
+                }
             })?;
         let session = Duration::from_secs(u64::try_from(lease.ttl).unwrap_or_default());
         let connection = Arc::new(Connection {
@@ -139,7 +142,8 @@ impl Drop for EtcdSession {
         self.connection.session.end(SessionState::Closed);
         // Revoke the lease in the background if there is a runtime; otherwise it expires.
         if let (false, Ok(runtime)) = (is_over, tokio::runtime::Handle::try_current()) {
-            let (client, lease) = (self.connection.client.clone(), self.connection.lease);
+            let client = self.connection.client.clone();
+            let lease = self.connection.lease;
             runtime.spawn(async move {
                 let _ = timeout(Duration::from_secs(5), client.revoke_lease(lease)).await;
             });
@@ -158,7 +162,8 @@ impl Connection {
 
     /// Converts the error of a call about this node.
     fn fault(&self, error: &Status, action: &'static str, path: &NodePath) -> CoordinatorError {
-        let (path, cause) = (path.clone(), cause(error));
+        let path = path.clone();
+        let cause = cause(error);
         if cause.contains("lease not found") {
             CoordinatorError::SessionOver
         } else if cause.contains("permission denied") {

@@ -174,9 +174,11 @@ impl Shared {
 
     /// Returns the current tree, without the lock if possible.
     async fn look(self: &Arc<Self>) -> Result<Arc<Tree>, CoordinatorError> {
-        let (mut operation, mut since) = (Vec::new(), Instant::now());
+        let mut operation = Vec::new();
+        let mut since = Instant::now();
         while since.elapsed() < OPERATION_TIME_MAX {
-            let (shared, mut disk) = (Arc::clone(self), Arc::clone(&self.disk).lock_owned().await);
+            let shared = Arc::clone(self);
+            let mut disk = Arc::clone(&self.disk).lock_owned().await;
             let looked = run(move || {
                 let open = lock(&shared.sessions).open.clone();
                 let look = disk.look(&open)?;
@@ -249,7 +251,8 @@ impl Store for FilesystemSession {
     }
 
     fn apply<'a>(&'a self, changes: &'a [Change]) -> PendingAnswer<'a, Vec<NodePath>> {
-        let (changes, id) = (changes.to_vec(), self.id);
+        let changes = changes.to_vec();
+        let id = self.id;
         Box::pin(
             async move { self.directory()?.with(move |disk| disk.commit(&changes, id)).await? },
         )

@@ -289,7 +289,8 @@ impl dyn Coordinator + '_ {
         lifetime: Lifetime,
         permissions: Permissions,
     ) -> Result<(), CoordinatorError> {
-        let (path, data) = (path.clone(), data.into());
+        let path = path.clone();
+        let data = data.into();
         self.change(Change::Create { path, data, lifetime, permissions }).await.map(|_| ())
     }
 
@@ -306,7 +307,9 @@ impl dyn Coordinator + '_ {
         lifetime: Lifetime,
         permissions: Permissions,
     ) -> Result<NodePath, CoordinatorError> {
-        let (parent, prefix, data) = (parent.clone(), prefix.to_owned(), data.into());
+        let parent = parent.clone();
+        let prefix = prefix.to_owned();
+        let data = data.into();
         self.change(Change::CreateSequential { parent, prefix, data, lifetime, permissions }).await
     }
 
@@ -346,7 +349,8 @@ impl dyn Coordinator + '_ {
         data: impl Into<Vec<u8>>,
         version: Option<Version>,
     ) -> Result<(), CoordinatorError> {
-        let (path, data) = (path.clone(), data.into());
+        let path = path.clone();
+        let data = data.into();
         self.change(Change::Set { path, data, version }).await.map(|_| ())
     }
 

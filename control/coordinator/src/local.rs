@@ -75,9 +75,10 @@ impl<S: Store> Local<S> {
     pub(crate) fn new(store: S, timeouts: Timeouts) -> Self {
         let store = Arc::new(store);
         let session = Arc::new(Session::new(timeouts, Instant::now()));
-        let (kept, kept_store) = (Arc::clone(&session), Arc::clone(&store));
+        let kept_session = Arc::clone(&session);
+        let kept_store = Arc::clone(&store);
         let heartbeats = OwnedTask::spawn(async move {
-            kept.keep(|| kept_store.heartbeat()).await;
+            kept_session.keep(|| kept_store.heartbeat()).await;
             // The session is over by our clock, so its nodes must be deleted.
             kept_store.abandon();
         });
@@ -98,7 +99,8 @@ impl<S: Store> Local<S> {
         let mut revisions = self.store.revisions();
         let tree = self.store.view().await?;
         let mark = tree.mark(path, aspect);
-        let (store, path) = (Arc::clone(&self.store), path.clone());
+        let store = Arc::clone(&self.store);
+        let path = path.clone();
         let fired = async move {
             // ORDER: the subscription precedes the read, so no change is missed.
             while store.seen().mark(&path, aspect) == mark {

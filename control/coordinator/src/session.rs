@@ -269,7 +269,8 @@ impl Session {
         self.keep_every(self.timeouts.session / 3, heartbeat).await;
     }
 
-    /// The same with this interval between heartbeats. A shorter one leaves more time to reconnect.
+    /// Like [`keep`](Self::keep), but with this interval between heartbeats. A shorter one leaves
+    /// more time to reconnect.
     pub(crate) async fn keep_every<F>(&self, interval: Duration, heartbeat: impl Fn() -> F)
     where
         F: Future<Output = Result<(), CoordinatorError>>,

@@ -71,7 +71,7 @@ pub async fn follow(
     }
 }
 
-/// The same as [`follow`] for the names of a node's children.
+/// Like [`follow`], but for the names of a node's children.
 pub async fn follow_children(
     coordinator: &dyn Coordinator,
     path: &NodePath,

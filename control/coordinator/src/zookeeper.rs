@@ -74,8 +74,9 @@ impl ZooKeeperSession {
         let unreachable =
             |cause: String| CoordinatorError::Unreachable { at: addrs.to_owned(), cause };
         let sent = Instant::now();
-        let client =
-            connecting::connect(addrs, credentials, timeouts).await.map_err(unreachable)?;
+        let client = connecting::connect(addrs, credentials, timeouts)
+            .await
+            .map_err(|error| unreachable(error.to_string()))?;
         let session = client.session_timeout();
         let connection = Arc::new(Connection {
             session: Session::new(Timeouts { session, ..timeouts }, sent),
@@ -181,7 +182,8 @@ impl Connection {
         }
     }
 
-    /// The same as [`fault`](Self::fault) for a change. Errors about a parent name the parent.
+    /// Converts the error of a change, like [`fault`](Self::fault). Errors about a parent name the
+    /// parent.
     fn change_fault(&self, error: &zk::Error, change: &Change) -> CoordinatorError {
         let parent = match (change, error) {
             (

@@ -53,7 +53,7 @@ const TXN: &str = "/etcdserverpb.KV/Txn";
 
 type Token = Option<AsciiMetadataValue>;
 
-/// See the module. Clones share the connections.
+/// A gRPC client for the members of an etcd cluster. Clones share the connections.
 #[derive(Clone)]
 pub(super) struct Client {
     members: Arc<Members>,
@@ -216,7 +216,8 @@ where
     Q: Message + 'static,
     R: Message + Default + 'static,
 {
-    let (path, codec) = (PathAndQuery::from_static(path), ProstCodec::default());
+    let path = PathAndQuery::from_static(path);
+    let codec = ProstCodec::default();
     Ok(ready(channel).await?.unary(request(message, token), path, codec).await?.into_inner())
 }
 
@@ -235,7 +236,8 @@ where
     // The new channel has room.
     let _ = requests.try_send(message);
     let request = request(ReceiverStream::new(receiver), token);
-    let (path, codec) = (PathAndQuery::from_static(path), ProstCodec::default());
+    let path = PathAndQuery::from_static(path);
+    let codec = ProstCodec::default();
     let responses = ready(channel).await?.streaming(request, path, codec).await?.into_inner();
     Ok(Responses { _requests: requests, responses })
 }

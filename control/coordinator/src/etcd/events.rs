@@ -68,10 +68,12 @@ async fn first(
         let mut member = client.member_changes();
         tokio::select! {
             biased;
-            has_fired = has_fired() => match has_fired {
-                true => return,
-                false => sleep(RETRY_DELAY).await,
-            },
+            has_fired = has_fired() => {
+                if has_fired {
+                    return;
+                }
+                sleep(RETRY_DELAY).await;
+            }
             _ = member.changed() => {}
         }
     }

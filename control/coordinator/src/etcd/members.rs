@@ -38,7 +38,7 @@ const FINAL_ERRORS: [&str; 13] = [
     "request is too large",
 ];
 
-/// See the module.
+/// The channels to all members of an etcd cluster, and which member gets the next call.
 pub(super) struct Members {
     channels: Vec<Channel>,
     current: watch::Sender<usize>,
@@ -70,8 +70,9 @@ impl Members {
     {
         let mut unasked = Vec::from_iter(self.channels.iter().cloned().enumerate());
         unasked.rotate_left(*self.current.borrow());
-        let (mut unasked, mut attempts, mut failure) =
-            (unasked.into_iter(), JoinSet::new(), no_member());
+        let mut unasked = unasked.into_iter();
+        let mut attempts = JoinSet::new();
+        let mut failure = no_member();
         loop {
             if let Some((index, channel)) = unasked.next() {
                 let call = call.clone();

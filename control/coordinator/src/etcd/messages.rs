@@ -237,7 +237,8 @@ impl RequestOp {
 impl Compare {
     /// The last change of a key has this revision. 0: the key does not exist.
     pub(super) fn changed_at(key: &str, revision: i64) -> Self {
-        let (key, mod_revision) = (key.into(), Some(revision));
+        let key = key.into();
+        let mod_revision = Some(revision);
         Self { result: EQUAL, target: MOD_REVISION, key, mod_revision, range_end: Vec::new() }
     }
 

@@ -92,7 +92,7 @@ pub(super) enum Look {
     NeedsLock,
 }
 
-/// See the module.
+/// The directory of a [`Filesystem`](crate::Filesystem), and the tree of nodes in its files.
 #[derive(Debug)]
 pub(super) struct Disk {
     root: PathBuf,
@@ -164,8 +164,11 @@ impl Disk {
 
     /// Reads the nodes again without the lock, if another program has used the directory.
     pub(super) fn look(&mut self, sessions: &BTreeSet<SessionId>) -> io::Result<Look> {
-        let has_ended = self.tree.owners().iter().any(|id| !sessions.contains(id));
-        let Some(mark) = self.mark.clone().filter(|_| !has_ended) else {
+        let has_ended_owner = self.tree.owners().iter().any(|id| !sessions.contains(id));
+        if has_ended_owner {
+            return Ok(Look::NeedsLock);
+        }
+        let Some(mark) = self.mark.clone() else {
             return Ok(Look::NeedsLock);
         };
         let path = self.root.join(CODIS_LOCK);
@@ -340,7 +343,8 @@ impl Disk {
     /// Replaces one of our own files.
     fn write_own(&self, name: &str, content: &impl Serialize) -> io::Result<()> {
         let temporary = self.root.join(TEMPORARY);
-        let (file, bytes) = (net::files::create_private(&temporary)?, serde_json::to_vec(content)?);
+        let file = net::files::create_private(&temporary)?;
+        let bytes = serde_json::to_vec(content)?;
         net::files::replace(&file, &temporary, &self.root.join(name), &bytes)
     }
 
@@ -391,7 +395,8 @@ impl Disk {
                 Some(_) => changes.push(delete(path.clone())),
                 None => {}
             }
-            let (lifetime, permissions) = (Lifetime::Persistent, Permissions::Directory);
+            let lifetime = Lifetime::Persistent;
+            let permissions = Permissions::Directory;
             changes.push(Change::Create { path, data, lifetime, permissions });
         }
         Ok(changes)

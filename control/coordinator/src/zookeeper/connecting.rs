@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use net::tls::{Tls, TlsClient};
 use routing::BackendAddr;
+use thiserror::Error;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use zookeeper_client as zk;
@@ -20,6 +21,27 @@ const ADDRS_MIN: usize = 40;
 
 /// The upper limit for [`silence_limit`]. Servers reduce long session timeouts, to 40 seconds by default.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// Why no session could be opened.
+#[derive(Debug, Error)]
+pub(super) enum ConnectError {
+    #[error("no session after {0:?}")]
+    Timeout(Duration),
+    #[error(transparent)]
+    Library(#[from] zk::Error),
+    /// An address or the certificates cannot be used for TLS.
+    #[error("{reason}")]
+    TlsSettings { reason: String },
+    /// The TLS handshake with a server has failed.
+    #[error("{server}: {reason}")]
+    Handshake { server: BackendAddr, reason: String },
+}
+
+impl ConnectError {
+    fn tls_settings(reason: impl std::fmt::Display) -> Self {
+        Self::TlsSettings { reason: reason.to_string() }
+    }
+}
 
 /// The time without an answer after which the library tries the next address.
 fn silence_limit(session: Duration) -> Duration {
@@ -37,7 +59,7 @@ pub(super) async fn connect(
     addrs: &str,
     credentials: Option<&str>,
     timeouts: Timeouts,
-) -> Result<zk::Client, String> {
+) -> Result<zk::Client, ConnectError> {
     let client = open(addrs, credentials, timeouts).await?;
     let granted = client.session_timeout();
     if silence_limit(granted) >= silence_limit(timeouts.session) {
@@ -51,7 +73,7 @@ async fn open(
     addrs: &str,
     credentials: Option<&str>,
     timeouts: Timeouts,
-) -> Result<zk::Client, String> {
+) -> Result<zk::Client, ConnectError> {
     let mut connector = zk::Client::connector()
         .with_session_timeout(timeouts.session)
         .with_connection_timeout(silence_limit(timeouts.session))
@@ -61,54 +83,55 @@ async fn open(
     if let Some(credentials) = credentials {
         connector = connector.with_auth("digest", credentials.as_bytes());
     }
-    let (tls, cluster) = (&Tls::installed().coordinator, repeated(addrs));
-    let late = |_| format!("no session after {:?}", timeouts.connect);
+    let tls = &Tls::installed().coordinator;
+    let cluster = repeated(addrs);
+    let late = |_| ConnectError::Timeout(timeouts.connect);
     if !tls.is_enabled() {
         let client = timeout(timeouts.connect, connector.connect(&cluster)).await;
-        return client.map_err(late)?.map_err(|error| error.to_string());
+        return Ok(client.map_err(late)??);
     }
     let hosts = addrs.split('/').next().unwrap_or_default().split(',');
     let servers = hosts
         .map(str::parse)
         .collect::<Result<Vec<BackendAddr>, _>>()
-        .map_err(|error| error.to_string())?;
+        .map_err(ConnectError::tls_settings)?;
     // The library panics for other names.
     servers
         .iter()
         .try_for_each(|server| TlsClient::check_name(server.host()))
-        .map_err(|error| error.to_string())?;
+        .map_err(ConnectError::tls_settings)?;
     let client =
         timeout(timeouts.connect, connector.with_tls(options(tls)?).secure_connect(&cluster)).await;
-    match client.map_err(late).and_then(|client| client.map_err(|error| error.to_string())) {
-        Ok(client) => Ok(client),
-        Err(error) => Err(timeout(timeouts.connect, refusal(tls, &servers))
-            .await
-            .ok()
-            .flatten()
-            .unwrap_or(error)),
-    }
+    let error = match client {
+        Ok(Ok(client)) => return Ok(client),
+        Ok(Err(error)) => ConnectError::Library(error),
+        Err(elapsed) => late(elapsed),
+    };
+    // A failed handshake says more than the error of the library.
+    let handshake_error = timeout(timeouts.connect, refusal(tls, &servers)).await.ok().flatten();
+    Err(handshake_error.unwrap_or(error))
 }
 
 /// The current certificates, which stay in use until the session ends.
-fn options(tls: &TlsClient) -> Result<zk::TlsOptions, String> {
-    let authorities = tls.authorities_pem().map_err(|error| error.to_string())?;
+fn options(tls: &TlsClient) -> Result<zk::TlsOptions, ConnectError> {
+    let authorities = tls.authorities_pem().map_err(ConnectError::tls_settings)?;
     let options = zk::TlsOptions::new().with_pem_ca(&authorities);
     let options = match tls.identity_pem() {
         Some((cert, key)) => options.and_then(|options| options.with_pem_identity(&cert, &key)),
         None => options,
     };
-    options.map_err(|error| error.to_string())
+    options.map_err(ConnectError::tls_settings)
 }
 
 /// Why the handshake with the first reachable server fails. The library does not report that.
-async fn refusal(tls: &TlsClient, servers: &[BackendAddr]) -> Option<String> {
+async fn refusal(tls: &TlsClient, servers: &[BackendAddr]) -> Option<ConnectError> {
     for server in servers {
         if let Ok(io) = TcpStream::connect((server.host(), server.port())).await {
-            return tls
-                .connect(io, server.host())
-                .await
-                .err()
-                .map(|error| format!("{server}: {error}"));
+            let error = tls.connect(io, server.host()).await.err()?;
+            return Some(ConnectError::Handshake {
+                server: server.clone(),
+                reason: error.to_string(),
+            });
         }
     }
     None
@@ -119,7 +142,8 @@ async fn refusal(tls: &TlsClient, servers: &[BackendAddr]) -> Option<String> {
 /// The library doubles its delay after it has tried all addresses, without a limit, and could miss
 /// a coordinator that becomes reachable before the session is over. The delay between two addresses
 /// increases by at most 50 ms: with [`ADDRS_MIN`] addresses it stays near two seconds for longer
-/// than sessions last. Several addresses stay as they are, see the module.
+/// than sessions last. Several addresses stay as they are: if a member that does not
+/// answer were listed twice, the waits for it could outlast the session.
 fn repeated(addrs: &str) -> String {
     let (hosts, root) = addrs.find('/').map_or((addrs, ""), |at| addrs.split_at(at));
     let times = if hosts.contains(',') { 1 } else { ADDRS_MIN };
