@@ -17,7 +17,8 @@ use crate::socket::configure;
 #[derive(Debug)]
 pub struct Acceptor {
     listener: mio::net::TcpListener,
-    /// The same socket. Only this type of tokio lets its user wait for it, and then make the system call.
+    /// A second handle of the listening socket. Only this type of tokio lets its user wait for a
+    /// socket, and then make the system call.
     readiness: tokio::net::TcpStream,
     keepalive: Duration,
     /// `None` if it listens on all addresses.

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-/// See the module.
+/// The delays between attempts: they double from a minimum to a maximum, with random jitter.
 #[derive(Debug)]
 pub struct Backoff {
     delay_min: Duration,
@@ -36,7 +36,8 @@ impl Backoff {
         delay.min(self.delay_max).mul_f64(1.0 - fastrand::f64() / 2.0)
     }
 
-    /// The same where the first attempt after a success needs no delay: returns `None` for it.
+    /// Like [`next_delay`](Self::next_delay), but returns `None` for the first attempt after a
+    /// success, which needs no delay.
     pub fn next_delay_after_first(&mut self) -> Option<Duration> {
         let has_retried = std::mem::replace(&mut self.has_retried, true);
         has_retried.then(|| self.next_delay())

@@ -113,7 +113,8 @@ pub async fn within<T>(
 const READ_BYTES: usize = 8 * 1024;
 const READ_BYTES_MIN: usize = 512;
 
-/// See the module.
+/// A connection to one Redis server. Drop it after every error except [`ClientError::Refused`]:
+/// a late reply would be taken for the reply to the next request.
 #[derive(Debug)]
 pub struct RedisClient {
     io: Socket,

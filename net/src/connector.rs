@@ -8,7 +8,7 @@ use routing::BackendAddr;
 use crate::client::{ClientError, Credentials, RedisClient};
 use crate::socket::{self, Socket};
 
-/// See the module.
+/// Opens connections to one server or Sentinel.
 #[derive(Clone, Copy, Debug)]
 pub struct Connector<'a> {
     addr: &'a BackendAddr,

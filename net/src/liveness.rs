@@ -52,7 +52,8 @@ async fn failures<E: 'static, F: Future<Output = Result<(), E>> + 'static>(
     limit: Duration,
     ask: impl Fn(String) -> F,
 ) -> BTreeMap<String, E> {
-    let (begun, mut checks) = (Instant::now(), JoinSet::new());
+    let begun = Instant::now();
+    let mut checks = JoinSet::new();
     for addr in addrs.iter().cloned() {
         let answer = ask(addr.clone());
         checks.spawn_local(async move {

@@ -43,8 +43,10 @@ impl Migrate<'_> {
     /// The arguments that precede the keys.
     #[must_use]
     pub fn args(&self) -> Vec<Vec<u8>> {
-        let (host, port) = (self.target.host(), self.target.port().to_string());
-        let (database, timeout) = (self.database.to_string(), self.timeout.as_millis().to_string());
+        let host = self.target.host();
+        let port = self.target.port().to_string();
+        let database = self.database.to_string();
+        let timeout = self.timeout.as_millis().to_string();
         let mut args = vec!["MIGRATE", host, &port, "", &database, &timeout];
         if self.copies {
             args.push("COPY");
@@ -65,7 +67,8 @@ impl Migrate<'_> {
 /// Sets each deadline back if it is at most `ARGV[1]` milliseconds late. Any other one is that of a client.
 const DEADLINE_SCRIPT: &str = "for i, key in ipairs(KEYS) do \
     local delay = redis.call('PEXPIRETIME', key) - ARGV[i + 1] \
-    if delay > 0 and delay <= tonumber(ARGV[1]) then redis.call('PEXPIREAT', key, ARGV[i + 1]) end end";
+    if delay > 0 and delay <= tonumber(ARGV[1]) then redis.call('PEXPIREAT', key, ARGV[i + 1]) end \
+    end";
 
 /// The deadlines that keys had on their source. `MIGRATE` sends a time to live, so its target adds the time of the transfer.
 #[derive(Debug, Default)]
@@ -130,11 +133,12 @@ impl ServerMemory {
         Self::of(|name| info_field(info, name))
     }
 
-    /// The same from its fields.
+    /// Reads the fields of `INFO memory`. `field` returns the value of a field by its name.
     #[must_use]
     pub fn of<'i>(field: impl Fn(&str) -> Option<&'i str>) -> Self {
         let number = |name| field(name).and_then(|text| text.parse().ok()).unwrap_or(0);
-        let (used, limit): (u64, u64) = (number("used_memory"), number("maxmemory"));
+        let used: u64 = number("used_memory");
+        let limit: u64 = number("maxmemory");
         let policy = field("maxmemory_policy");
         Self {
             used: used.saturating_sub(number("mem_not_counted_for_evict")),

@@ -93,8 +93,8 @@ impl ListedReplica {
     #[must_use]
     pub fn parse(value: &str) -> Option<Self> {
         let field = |name: &str| value.split(',').find_map(|field| field.strip_prefix(name));
-        let (host, port) =
-            (field("ip=")?, field("port=").filter(|port| !matches!(*port, "0" | "-1"))?);
+        let host = field("ip=")?;
+        let port = field("port=").filter(|port| !matches!(*port, "0" | "-1"))?;
         // INFO has IPv6 addresses without brackets.
         let addr =
             if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };

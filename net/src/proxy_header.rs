@@ -28,7 +28,8 @@ pub fn is_header(bytes: &[u8]) -> bool {
 pub async fn read(io: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<SocketAddr>> {
     let invalid = |cause: &dyn std::fmt::Display| {
         let text = format!(
-            "an address of `proxy_protocol_from` has sent no valid header of the PROXY protocol: {cause}"
+            "an address of `proxy_protocol_from` has sent no valid header of the PROXY protocol: \
+             {cause}"
         );
         io::Error::new(io::ErrorKind::InvalidData, text)
     };

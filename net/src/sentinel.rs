@@ -44,7 +44,8 @@ fn fields(server: &Value) -> Option<Fields> {
 /// The address of a server.
 #[must_use]
 pub fn addr_of(server: &Fields) -> Option<String> {
-    let (host, port) = (server.get("ip")?, server.get("port")?);
+    let host = server.get("ip")?;
+    let port = server.get("port")?;
     let is_v6 = host.contains(':');
     Some(if is_v6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }

@@ -88,9 +88,9 @@ impl Tls {
         Some(TlsServer::new(self.admin.identity.clone()?, self.admin.trust.clone(), clients))
     }
 
-    /// The same for the admin API. `None` if that has no TLS.
+    /// Accepts the connections of the admin API. `None` if that has no TLS.
     #[must_use]
     pub fn admin_server(&self) -> Option<TlsServer> {
-        self.admin.is_enabled().then(|| self.server(self.admin_clients))?
+        if self.admin.is_enabled() { self.server(self.admin_clients) } else { None }
     }
 }

@@ -113,18 +113,24 @@ impl<T: Expiring + Send + Sync> Reload for Watched<T> {
         }
         let old = self.get();
         let new = contents.clone().and_then(|contents| (self.parse)(&contents, Some(&old)));
-        let new = new.and_then(|new| match has_expired(&new) && !has_expired(&*old) {
-            true => Err(EXPIRED.to_owned()),
-            false => Ok(new),
+        let new = new.and_then(|new| {
+            // An expired certificate must not replace one that still works.
+            if has_expired(&new) && !has_expired(&*old) { Err(EXPIRED.to_owned()) } else { Ok(new) }
         });
-        let store =
-            |new| *self.value.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
-        (seen.parsed, seen.error) = (contents, new.map(store).err());
+        seen.error = match new {
+            Ok(new) => {
+                *self.value.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
+                None
+            }
+            Err(error) => Some(error),
+        };
+        seen.parsed = contents;
         true
     }
 
     fn status(&self) -> FileStatus {
-        let (value, seen) = (self.get(), self.seen.lock().unwrap_or_else(PoisonError::into_inner));
+        let value = self.get();
+        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let problem = match &seen.error {
             Some(error) => Some(format!("{self:?}: {error}; the previous content stays in use")),
             None => has_expired(&*value).then(|| format!("{self:?}: {EXPIRED}")),

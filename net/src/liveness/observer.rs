@@ -71,7 +71,8 @@ impl Pings {
     }
 
     async fn answer(mut self) -> Result<(), Unanswered> {
-        let (asked, mut late) = (Instant::now(), self.late.subscribe());
+        let asked = Instant::now();
+        let mut late = self.late.subscribe();
         tokio::select! {
             biased;
             _ = late.changed() => return Ok(()),
@@ -88,7 +89,7 @@ impl Pings {
     }
 }
 
-/// See the module.
+/// Finds out with PINGs whether servers are alive, and shares the results among all who ask.
 #[derive(Clone)]
 pub struct Observer {
     /// BOUND: each question removes the addresses without a PING or a recent answer.
@@ -133,7 +134,8 @@ impl Observer {
                 Some(pings) => pings.late.clone(),
                 None => watch::Sender::new(None),
             };
-            let (begun, (sender, result)) = (Instant::now(), watch::channel(None));
+            let begun = Instant::now();
+            let (sender, result) = watch::channel(None);
             let running = self.clone().ping(key.clone(), begun, late.clone());
             crate::task::spawn(async move { drop(sender.send(Some(running.await))) });
             let pings = Pings { begun, result, late };
@@ -148,7 +150,8 @@ impl Observer {
         begun: Instant,
         late: watch::Sender<Option<Instant>>,
     ) -> Result<(), Unanswered> {
-        let (mut answer, due) = (pin!(ping(&addr, ports)), begun + LIVENESS_TIMEOUT);
+        let mut answer = pin!(ping(&addr, ports));
+        let due = begun + LIVENESS_TIMEOUT;
         if let Ok(answer) = timeout_at(due, &mut answer).await {
             answer?;
         } else {

@@ -200,11 +200,12 @@ impl Trust {
         else {
             return error;
         };
-        let (subject, issuer) =
-            (parsed.tbs_certificate().subject(), parsed.tbs_certificate().issuer());
+        let subject = parsed.tbs_certificate().subject();
+        let issuer = parsed.tbs_certificate().issuer();
         if matches!(error, Error::InvalidCertificate(Other(_))) && subject != issuer {
             return Error::General(format!(
-                "the certificate of `{subject}` is marked as an authority, or breaks another rule of X.509: sign it again with CA:FALSE, or {pin}"
+                "the certificate of `{subject}` is marked as an authority, or breaks another rule \
+                 of X.509: sign it again with CA:FALSE, or {pin}"
             ));
         }
         let place = match self.file {
@@ -275,13 +276,16 @@ pub(super) fn verify_tls12(
     let schemes = provider().signature_verification_algorithms.mapping.iter();
     let mut algorithms =
         schemes.filter(|(scheme, _)| *scheme == signed.scheme).flat_map(|(_, all)| *all);
-    match algorithms.any(|one| key.verify_signature(*one, message, signed.signature()).is_ok()) {
-        true => Ok(HandshakeSignatureValid::assertion()),
-        false => Err(CertificateError::BadSignature.into()),
+    let is_valid = algorithms
+        .any(|algorithm| key.verify_signature(*algorithm, message, signed.signature()).is_ok());
+    if is_valid {
+        Ok(HandshakeSignatureValid::assertion())
+    } else {
+        Err(CertificateError::BadSignature.into())
     }
 }
 
-/// The same for TLS 1.3.
+/// Checks that the peer of a TLS 1.3 handshake has the key of its certificate.
 pub(super) fn verify_tls13(
     message: &[u8],
     cert: &CertificateDer<'_>,
@@ -299,7 +303,8 @@ pub(super) fn verify_tls13(
 fn check_version(der: &CertificateDer<'_>) -> Result<(), String> {
     match Certificate::from_der(der) {
         Ok(parsed) if parsed.tbs_certificate().version() != Version::V3 => Err(format!(
-            "the certificate of `{}` is older than X.509 version 3: sign it again with an extension, such as subjectAltName",
+            "the certificate of `{}` is older than X.509 version 3: sign it again with an \
+             extension, such as subjectAltName",
             parsed.tbs_certificate().subject()
         )),
         _ => Ok(()),

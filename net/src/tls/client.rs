@@ -38,11 +38,13 @@ pub struct TlsClient {
 /// Which certificates are accepted.
 #[derive(Clone, Copy, Debug)]
 enum Accepted {
+    /// Those that a trusted authority has signed for the name of the server.
     Signed,
-    /// The same, whatever its names are.
+    /// Those that a trusted authority has signed, whatever their names are.
     AnyName,
-    /// Also the own one, whatever its names are.
+    /// Those of `Signed`, and the own certificate, whatever its names are.
     Own,
+    /// Every certificate.
     All,
 }
 
@@ -65,8 +67,12 @@ impl TlsClient {
             client.identity =
                 Some(Identity::watch(&format!("{}_cert_file", settings.prefix), cert, key)?);
         }
-        client.identity.iter().for_each(|identity| files.add(identity));
-        client.trust.file.iter().for_each(|authorities| files.add(authorities));
+        if let Some(identity) = &client.identity {
+            files.add(identity);
+        }
+        if let Some(authorities) = &client.trust.file {
+            files.add(authorities);
+        }
         Ok(client)
     }
 
@@ -98,7 +104,7 @@ impl TlsClient {
         self.is_enabled
     }
 
-    /// The same as a configuration of rustls.
+    /// The certificates and checks of this client, as a configuration of rustls.
     #[must_use]
     pub fn config(&self) -> Arc<ClientConfig> {
         let this = Arc::new(self.clone());
@@ -183,15 +189,16 @@ impl ServerCertVerifier for TlsClient {
             Accepted::Own if is_own() => Ok(ServerCertVerified::assertion()),
             Accepted::Own | Accepted::Signed | Accepted::AnyName => {
                 let authorities = self.trust.authorities()?;
-                let verified = match authorities.include(cert, now) {
-                    true if has_names(cert) => {
-                        verify_server_name(&ParsedCertificate::try_from(cert)?, name)
-                    }
-                    true => Ok(()),
-                    false => authorities
+                let is_authority_itself = authorities.include(cert, now);
+                let verified = if !is_authority_itself {
+                    authorities
                         .of_servers
                         .verify_server_cert(cert, intermediates, name, ocsp, now)
-                        .map(drop),
+                        .map(drop)
+                } else if has_names(cert) {
+                    verify_server_name(&ParsedCertificate::try_from(cert)?, name)
+                } else {
+                    Ok(())
                 };
                 match verified {
                     // rustls checks the name last.
@@ -202,7 +209,8 @@ impl ServerCertVerifier for TlsClient {
                     ) => match self.accepted {
                         Accepted::AnyName => Ok(ServerCertVerified::assertion()),
                         _ if self.trust.prefix == "backend_tls" => Err(Error::General(format!(
-                            "{error}: set `backend_tls_server_name`, or `backend_tls_verify_name = false`"
+                            "{error}: set `backend_tls_server_name`, or `backend_tls_verify_name = \
+                             false`"
                         ))),
                         _ => Err(Error::General(format!(
                             "{error}: add the name to its subjectAltName"

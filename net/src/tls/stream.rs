@@ -41,7 +41,7 @@ impl PlainText {
     }
 }
 
-/// See the module.
+/// A TLS connection over `io` that behaves like a plain socket: its writers need not flush.
 #[derive(Debug)]
 pub(crate) struct TlsStream<T> {
     pub(crate) io: T,
@@ -171,7 +171,8 @@ impl<T: AsyncRead + Unpin> AsyncRead for TlsStream<T> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (this, room) = (self.get_mut(), buffer.remaining());
+        let this = self.get_mut();
+        let room = buffer.remaining();
         while this.take_plain(buffer) && buffer.remaining() > 0 {
             if !this.unread.is_empty() {
                 let unread = std::mem::take(&mut this.unread);
