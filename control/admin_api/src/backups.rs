@@ -46,11 +46,11 @@ pub struct BackupFailure {
 pub enum BackupNote {
     /// `keys save` has succeeded.
     Saved(SavedBackup),
-    /// It has failed for this reason.
+    /// A backup has failed for this reason.
     SaveFailed(String),
     /// A trial restore has succeeded.
     Restored,
-    /// It has failed for this reason.
+    /// A trial restore has failed for this reason.
     RestoreFailed(String),
 }
 

@@ -108,7 +108,7 @@ pub fn successful(response: Response) -> Result<Bytes, ApiError> {
 /// Parses the JSON of a body.
 ///
 /// # Errors
-/// It has another form.
+/// The body is not JSON of the expected form.
 pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     serde_json::from_slice(body).map_err(|_| ApiError::Body)
 }

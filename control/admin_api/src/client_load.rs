@@ -36,7 +36,7 @@ pub struct ClientLoad {
     pub connections: f64,
     /// The requests that were answered.
     pub requests_per_second: f64,
-    /// Those that were answered with an error.
+    /// The requests that were answered with an error.
     pub errors_per_second: f64,
     /// The bytes that they have sent.
     pub bytes_in_per_second: f64,

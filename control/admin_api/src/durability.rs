@@ -17,7 +17,7 @@ struct Body<S, D> {
 /// Writes the body of a slot update.
 ///
 /// # Errors
-/// Those of JSON.
+/// The body cannot be written as JSON.
 pub fn join(slots: &[SlotForm], durability: &DurabilityForm) -> serde_json::Result<Vec<u8>> {
     if durability.is_optional() {
         serde_json::to_vec(slots)

@@ -89,7 +89,7 @@ impl Generations {
 pub struct Announcement {
     /// Its address.
     pub dashboard: String,
-    /// Those of its store.
+    /// The generations in the dashboard's store.
     pub generations: Generations,
     /// The placement rules. `None` from earlier versions.
     pub placement: Option<RuleSet>,
@@ -132,7 +132,7 @@ pub struct GroupsForm {
 /// `GET /api/proxy/groups/{xauth}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptGroups {
-    /// Those of the last [`GroupsForm`].
+    /// The groups of the last [`GroupsForm`].
     pub groups: Vec<GroupMembers>,
     /// With durable writes: the servers for which the proxy waits.
     pub awaited: Vec<AwaitedGroup>,

@@ -50,9 +50,9 @@ pub struct HotKeyLine {
     pub key_bytes: usize,
     /// Requests per second.
     pub requests_per_second: f64,
-    /// Those that only read.
+    /// The requests that only read the key.
     pub reads_per_second: f64,
-    /// All others.
+    /// The requests that do not only read the key.
     pub writes_per_second: f64,
     /// The bytes of requests and replies per second.
     pub bytes_per_second: f64,

@@ -122,16 +122,16 @@ pub enum KeyHold {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ImportPhase {
-    /// It examines the sources, or waits for its next attempt.
+    /// The import examines the sources, or waits for its next attempt.
     #[default]
     Connecting,
-    /// It copies all keys.
+    /// The import copies all keys.
     Copying,
-    /// It applies the changes of the sources.
+    /// The import applies the changes of the sources.
     Following,
-    /// It compares all keys, and follows meanwhile.
+    /// The import compares all keys, and applies the changes of the sources meanwhile.
     Verifying,
-    /// It takes the last changes.
+    /// The import takes the last changes.
     Finishing,
 }
 
@@ -152,9 +152,9 @@ pub enum ImportFeed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DuplicateRule {
-    /// It takes that of the source which is given first.
+    /// The import takes the key of the source that is given first.
     First,
-    /// It takes none of them.
+    /// The import takes the key from none of the sources.
     Drop,
 }
 

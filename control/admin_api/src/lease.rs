@@ -92,7 +92,7 @@ impl Grantor {
     /// Asks the dashboard to extend the lease.
     ///
     /// # Errors
-    /// It has not confirmed that.
+    /// The grantor has not confirmed the extension.
     pub async fn extend(&self, http: &HttpClient, limit: Duration) -> Result<(), ApiError> {
         self.request(http, Method::PUT, limit).await.map(drop)
     }

@@ -78,7 +78,7 @@ pub use update_order::{OrderError, UpdateOrder};
 /// Most JSON arrives as bytes. With `serde_json::from_str`, the program would have the code for a type twice.
 ///
 /// # Errors
-/// It has another form.
+/// The text is not JSON of the expected form.
 pub fn from_json<'a, T: serde::Deserialize<'a>>(text: &'a str) -> serde_json::Result<T> {
     serde_json::from_slice(text.as_bytes())
 }

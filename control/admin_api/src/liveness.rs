@@ -18,7 +18,7 @@ pub const SERVERS_MAX: usize = 256;
 pub struct LivenessQuery {
     /// The addresses of servers, separated by commas.
     pub servers: String,
-    /// They are admin ports instead. Observers before 0.4.0 ignore this.
+    /// The addresses are admin ports instead of servers. Observers before 0.4.0 ignore this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub admin: bool,
 }

@@ -50,18 +50,18 @@ pub enum MethodChoice {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CopyPhase {
-    /// It waits for the snapshot of the source.
+    /// The copy waits for the snapshot of the source.
     #[default]
     Starting,
-    /// It writes the snapshot to the target.
+    /// The snapshot is written to the target.
     Copying,
-    /// It writes the changes since the snapshot.
+    /// The changes since the snapshot are written to the target.
     Following,
     /// The slots are locked for the switch.
     Holding,
     /// The slots have switched, and their keys are deleted on the source.
     Cleaning,
-    /// It has failed or is cancelled, and is deleted on the target.
+    /// The copy has failed or is cancelled, and is deleted on the target.
     Discarding,
 }
 

@@ -56,7 +56,7 @@ pub struct UsedKeys {
     pub keys: Vec<Vec<u8>>,
     /// The number of such requests.
     pub calls: u64,
-    /// It is a transaction that can be split.
+    /// The request is a transaction that can be split.
     pub can_split: bool,
 }
 

@@ -242,7 +242,8 @@ pub struct ServerReport {
     pub sync: String,
     /// Whether it may serve reads.
     pub serves_reads: bool,
-    /// It answers, but does not follow its primary; or it is the primary, and a replica or without its data.
+    /// The server answers, but does not follow its primary. Or it should be the primary, but is a
+    /// replica or lacks its data.
     #[serde(default)]
     pub has_wrong_role: bool,
     /// Whether an operator restarts it.
@@ -346,7 +347,7 @@ pub struct EventReport {
     /// Why it failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// It was accepted, and is executed later.
+    /// The order was accepted, and is executed later.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_queued: bool,
 }

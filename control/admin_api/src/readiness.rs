@@ -28,7 +28,8 @@ pub struct ReadinessReport {
     /// The number of databases that clients may select. `None` from earlier versions, which do not support
     /// `migrate_allows_eviction` either.
     pub databases: Option<u32>,
-    /// It can take part in the switch of slots that another proxy has copied. False from earlier versions.
+    /// The proxy can take part in the switch of slots that another proxy has copied. False from
+    /// earlier versions.
     pub supports_copy: bool,
     /// Its placement rules.
     #[serde(skip_serializing_if = "RuleSet::is_empty")]
@@ -64,13 +65,14 @@ pub struct OtherClient {
     pub server: String,
     /// The admin address of a proxy, or the host of an application.
     pub addr: String,
-    /// It is a proxy of Keyway.
+    /// The client is a proxy of Keyway.
     pub is_proxy: bool,
     /// The name of its connections or of its library, if it has one.
     pub name: String,
     /// One of its commands; empty for a proxy, and for a client that only sends PING.
     pub command: String,
-    /// It may use no keys, or be one of the proxies that take part, which does not name its connections.
+    /// The client may use no keys, or may be a proxy that takes part but does not name its
+    /// connections.
     pub is_uncertain: bool,
 }
 
@@ -176,6 +178,6 @@ pub struct UnreadyCommand {
     pub calls: u64,
     /// The first of them: the command and its keys, shortened.
     pub example: String,
-    /// It runs scripts or functions, and is listed with any number of servers.
+    /// The command runs scripts or functions, and is listed with any number of servers.
     pub is_script: bool,
 }

@@ -29,7 +29,7 @@ impl UpdateOrder {
     /// Notes the number of an update: the value of its header [`UPDATE_HEADER`].
     ///
     /// # Errors
-    /// It is invalid, or a newer one has arrived.
+    /// The number is invalid, or a newer update has arrived.
     pub fn note(&self, text: &str) -> Result<(), OrderError> {
         let new = parse(text)?;
         // The value is always valid, even after a panic.
@@ -44,7 +44,7 @@ impl UpdateOrder {
     /// Checks that an update which was noted before is still the newest one.
     ///
     /// # Errors
-    /// It is not.
+    /// The number is invalid, or is not that of the newest update.
     pub fn check(&self, text: &str) -> Result<(), OrderError> {
         let is_newest = parse(text)? == *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if is_newest { Ok(()) } else { Err(OrderError::Late) }

@@ -102,6 +102,7 @@ fn without_position(error: &serde_json::Error) -> String {
     let position = format!(" at line {} column {}", error.line(), error.column());
     text.strip_suffix(&position).unwrap_or(&text).to_owned()
 }
+
 /// Why the values of a slot are invalid.
 #[derive(Debug, Error)]
 enum InvalidSlot {
@@ -110,7 +111,7 @@ enum InvalidSlot {
     #[error("slot `{0}` has a `migrate_from` but no `backend_addr`")]
     SourceWithoutPrimary(u16),
     #[error("`forward_method` is 0 (sync) or 1 (semi-async), not {0}")]
-    ForwardMethod(i64),
+    ForwardMethod(u8),
     #[error("{reason}")]
     Address { reason: String },
 }
@@ -226,7 +227,7 @@ fn check_file_slot(slot: &SlotForm) -> Result<(), InvalidSlot> {
 fn check_forward_method(slot: &SlotForm) -> Result<(), InvalidSlot> {
     match slot.forward_method {
         0 | 1 => Ok(()),
-        other => Err(InvalidSlot::ForwardMethod(other.into())),
+        other => Err(InvalidSlot::ForwardMethod(other)),
     }
 }
 

@@ -48,7 +48,7 @@ pub fn is_saved_file(text: &str) -> bool {
 /// The placement rules in a slot file.
 ///
 /// # Errors
-/// They are invalid.
+/// The rules in the file are invalid.
 pub fn saved_rules(text: &str) -> serde_json::Result<RuleSet> {
     #[derive(Deserialize)]
     struct File {
