@@ -29,8 +29,8 @@ impl fmt::Display for Kind {
 ///
 /// # Errors
 ///
-/// It is not reachable in time, it refuses the credentials, or this program was built without
-/// support for it.
+/// The coordinator is not reachable in time or refuses the credentials, or this program was built
+/// without support for it.
 #[cfg_attr(
     not(any(feature = "etcd", feature = "zookeeper")),
     expect(unused_variables, reason = "no coordinator is supported")

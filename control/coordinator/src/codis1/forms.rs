@@ -15,11 +15,11 @@ pub enum SlotStatus {
     /// No group serves it.
     #[default]
     Offline,
-    /// Its group serves it.
+    /// The group of the slot serves it.
     Online,
-    /// It will migrate soon: requests wait.
+    /// The slot will migrate soon: requests wait.
     PreMigrate,
-    /// Its keys move from another group to its group.
+    /// The keys of the slot move from another group to its group.
     Migrate,
 }
 
@@ -113,12 +113,12 @@ pub struct Group {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProxyState {
-    /// It waits until a dashboard puts it online.
+    /// The proxy waits until a dashboard puts it online.
     #[default]
     Offline,
-    /// It serves clients.
+    /// The proxy serves clients.
     Online,
-    /// It must shut down.
+    /// The proxy must shut down.
     MarkOffline,
 }
 
