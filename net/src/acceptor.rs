@@ -44,7 +44,7 @@ impl Acceptor {
     /// A `keepalive` of zero disables TCP keepalive.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// A system call fails.
     pub fn new(listener: tokio::net::TcpListener, keepalive: Duration) -> io::Result<Self> {
         let listener = mio::net::TcpListener::from_std(listener.into_std()?);
         Ok(Self {
@@ -62,7 +62,7 @@ impl Acceptor {
     /// Returns the next connection.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// A system call fails.
     pub fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Accepted>> {
         loop {
             ready!(self.readiness.poll_read_ready(cx))?;

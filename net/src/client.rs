@@ -101,7 +101,7 @@ impl ClientError {
 /// Puts a conversation with a server under one deadline.
 ///
 /// # Errors
-/// Those of the conversation, and [`ClientError::Timeout`].
+/// The conversation fails, or exceeds the limit ([`ClientError::Timeout`]).
 pub async fn within<T>(
     limit: Duration,
     conversation: impl Future<Output = Result<T, ClientError>>,

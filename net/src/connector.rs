@@ -44,7 +44,7 @@ impl<'a> Connector<'a> {
     /// Opens a connection, and sends nothing.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// The connection cannot be opened.
     pub async fn open(self) -> io::Result<Socket> {
         socket::connect(self.addr, self.keepalive, self.is_plain).await
     }

@@ -10,7 +10,7 @@ const PRIVATE_MODE: u32 = 0o600;
 /// Creates or empties a file that only its owner can read.
 ///
 /// # Errors
-/// It cannot be opened.
+/// The file cannot be opened.
 pub fn create_private(path: &Path) -> io::Result<File> {
     make_private(path);
     File::options().read(true).write(true).create(true).truncate(true).mode(PRIVATE_MODE).open(path)

@@ -67,8 +67,8 @@ impl Migrate<'_> {
 /// Sets each deadline back if it is at most `ARGV[1]` milliseconds late. Any other one is that of a client.
 const DEADLINE_SCRIPT: &str = "for i, key in ipairs(KEYS) do \
     local delay = redis.call('PEXPIRETIME', key) - ARGV[i + 1] \
-    if delay > 0 and delay <= tonumber(ARGV[1]) then redis.call('PEXPIREAT', key, ARGV[i + 1]) end \
-    end";
+    if delay > 0 and delay <= tonumber(ARGV[1]) then \
+    redis.call('PEXPIREAT', key, ARGV[i + 1]) end end";
 
 /// The deadlines that keys had on their source. `MIGRATE` sends a time to live, so its target adds the time of the transfer.
 #[derive(Debug, Default)]

@@ -60,7 +60,7 @@ impl Pipes {
     /// Returns the remaining bytes of a pipe, and keeps it for the next use.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// The pipe cannot be read.
     pub fn drain(&self, mut pipe: Pipe) -> io::Result<Vec<u8>> {
         let mut rest = vec![0; std::mem::take(&mut pipe.bytes)];
         // This does not block, because the pipe has these bytes.

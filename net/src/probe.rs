@@ -83,7 +83,7 @@ fn parse(info: &str) -> ProbeReport {
 pub struct ListedReplica {
     /// The address that it has announced.
     pub addr: String,
-    /// It has received its snapshot.
+    /// The replica has received its snapshot.
     pub is_online: bool,
 }
 

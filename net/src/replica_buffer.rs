@@ -13,7 +13,7 @@ pub struct ReplicaBufferLimit {
 }
 
 impl Default for ReplicaBufferLimit {
-    /// Those of Redis and Valkey.
+    /// The default limits of Redis and Valkey.
     fn default() -> Self {
         Self { hard: 256 << 20, soft: 64 << 20 }
     }

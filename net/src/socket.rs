@@ -29,7 +29,7 @@ pub struct AcceptedSocket(Stream<std::net::TcpStream>);
 
 #[derive(Debug)]
 enum Stream<T> {
-    /// Also a Unix socket: see [`from_unix`].
+    /// A socket without TLS. It may also be a Unix socket: see [`from_unix`].
     Tcp(T),
     Tls(Box<TlsStream<T>>),
     #[cfg(any(test, feature = "sim"))]
@@ -151,7 +151,7 @@ impl AsyncWrite for Socket {
 /// keepalive.
 ///
 /// # Errors
-/// Those of the operating system.
+/// The connection cannot be opened.
 pub(crate) async fn connect(
     addr: &BackendAddr,
     keepalive: Duration,
@@ -190,7 +190,7 @@ fn from_unix(io: UnixStream) -> io::Result<TcpStream> {
 /// detects a peer that is no longer reachable.
 ///
 /// # Errors
-/// Those of the operating system.
+/// A system call fails.
 pub fn configure(io: &impl AsFd, keepalive: Duration) -> io::Result<()> {
     let io = SockRef::from(io);
     io.set_tcp_nodelay(true)?;
@@ -203,7 +203,7 @@ pub fn configure(io: &impl AsFd, keepalive: Duration) -> io::Result<()> {
 /// Detaches an accepted connection from the listener's thread, for [`adopt`].
 ///
 /// # Errors
-/// Those of the operating system.
+/// A system call fails.
 pub fn hand_over(io: Socket) -> io::Result<AcceptedSocket> {
     io.0.map(TcpStream::into_std).map(AcceptedSocket)
 }
@@ -211,7 +211,7 @@ pub fn hand_over(io: Socket) -> io::Result<AcceptedSocket> {
 /// Returns a second descriptor of a connection, for another process or another session.
 ///
 /// # Errors
-/// Those of the operating system.
+/// The socket has TLS, or a system call fails.
 pub fn duplicate(io: &Socket) -> io::Result<OwnedFd> {
     let Some(io) = io.as_plain() else { return Err(io::ErrorKind::Unsupported.into()) };
     io.as_fd().try_clone_to_owned()
@@ -220,7 +220,7 @@ pub fn duplicate(io: &Socket) -> io::Result<OwnedFd> {
 /// Attaches a duplicated connection to this thread.
 ///
 /// # Errors
-/// Those of the operating system.
+/// A system call fails.
 pub fn attach(socket: OwnedFd) -> io::Result<Socket> {
     let io = TcpStream::from_std(socket.into())?;
     Ok(io.into())
@@ -266,7 +266,7 @@ impl InputWatch {
 /// 0 if the caller has to use `poll_write`.
 ///
 /// # Errors
-/// Those of the operating system.
+/// The write fails.
 #[inline(always)]
 pub fn write_now(io: &Socket, bytes: &[u8]) -> io::Result<usize> {
     let Some(io) = io.as_plain() else { return Ok(0) };
@@ -280,7 +280,7 @@ pub fn write_now(io: &Socket, bytes: &[u8]) -> io::Result<usize> {
 /// Attaches an accepted connection to this thread.
 ///
 /// # Errors
-/// Those of the operating system.
+/// A system call fails.
 pub fn adopt(accepted: AcceptedSocket) -> io::Result<Socket> {
     accepted.0.map(TcpStream::from_std).map(Socket)
 }

@@ -192,8 +192,8 @@ impl Trust {
         {
             return Error::General("the certificate has expired: renew it".to_owned());
         }
-        if let Err(text) = check_version(der) {
-            return Error::General(format!("{text}, or {pin}"));
+        if let Err(outdated) = check_version(der) {
+            return Error::General(format!("{outdated}, or {pin}"));
         }
         let (Error::InvalidCertificate(UnknownIssuer | BadSignature | Other(_)), Ok(parsed)) =
             (&error, Certificate::from_der(der))
@@ -300,13 +300,21 @@ pub(super) fn verify_tls13(
     )
 }
 
-fn check_version(der: &CertificateDer<'_>) -> Result<(), String> {
+/// A certificate that is older than X.509 version 3.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the certificate of `{subject}` is older than X.509 version 3: sign it again with an \
+     extension, such as subjectAltName"
+)]
+struct OutdatedVersion {
+    subject: String,
+}
+
+fn check_version(der: &CertificateDer<'_>) -> Result<(), OutdatedVersion> {
     match Certificate::from_der(der) {
-        Ok(parsed) if parsed.tbs_certificate().version() != Version::V3 => Err(format!(
-            "the certificate of `{}` is older than X.509 version 3: sign it again with an \
-             extension, such as subjectAltName",
-            parsed.tbs_certificate().subject()
-        )),
+        Ok(parsed) if parsed.tbs_certificate().version() != Version::V3 => {
+            Err(OutdatedVersion { subject: parsed.tbs_certificate().subject().to_string() })
+        }
         _ => Ok(()),
     }
 }

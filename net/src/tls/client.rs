@@ -38,11 +38,11 @@ pub struct TlsClient {
 /// Which certificates are accepted.
 #[derive(Clone, Copy, Debug)]
 enum Accepted {
-    /// Those that a trusted authority has signed for the name of the server.
+    /// Certificates that a trusted authority has signed for the name of the server.
     Signed,
-    /// Those that a trusted authority has signed, whatever their names are.
+    /// Certificates that a trusted authority has signed, whatever their names are.
     AnyName,
-    /// Those of `Signed`, and the own certificate, whatever its names are.
+    /// Certificates as for `Signed`, and the own certificate, whatever its names are.
     Own,
     /// Every certificate.
     All,
@@ -133,7 +133,7 @@ impl TlsClient {
     /// Checks that a certificate can have this host.
     ///
     /// # Errors
-    /// It is neither a valid name nor an IP address.
+    /// The host is neither a valid name nor an IP address.
     pub fn check_name(host: &str) -> io::Result<()> {
         server_name(host).map(drop)
     }
@@ -209,8 +209,8 @@ impl ServerCertVerifier for TlsClient {
                     ) => match self.accepted {
                         Accepted::AnyName => Ok(ServerCertVerified::assertion()),
                         _ if self.trust.prefix == "backend_tls" => Err(Error::General(format!(
-                            "{error}: set `backend_tls_server_name`, or `backend_tls_verify_name = \
-                             false`"
+                            "{error}: set `backend_tls_server_name`, or \
+                             `backend_tls_verify_name = false`"
                         ))),
                         _ => Err(Error::General(format!(
                             "{error}: add the name to its subjectAltName"
