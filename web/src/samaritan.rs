@@ -137,7 +137,8 @@ impl State {
     /// Whether the request has one of these secrets, as `Authorization: Bearer ...`.
     fn has_secret(request: &HttpRequest, secrets: &[&Secret]) -> bool {
         let Some(given) = authorization(request, "bearer") else { return false };
-        let is_right = || secrets.iter().filter(|it| it.matches(given.as_bytes())).count() > 0;
+        let is_right =
+            || secrets.iter().filter(|secret| secret.matches(given.as_bytes())).count() > 0;
         guess(request, is_right) == Some(true)
     }
 

@@ -50,7 +50,7 @@ pub(super) struct SignedIn(pub(super) String);
 /// Refuses requests without a user, and changes by viewers.
 ///
 /// # Errors
-/// Those of the request itself.
+/// The handler of the request fails.
 pub(super) async fn check(
     mut request: ServiceRequest,
     next: Next<impl MessageBody + 'static>,
@@ -63,9 +63,10 @@ pub(super) async fn check(
                 let refusal = Refusal::new("wrong user or password");
                 log_refusal(request.request(), &admin.log, "sign-in", &refusal);
             }
-            let text = match may_guess(request.request()) {
-                true => "401 sign in with the name and the password of a user\n".to_owned(),
-                false => format!("401 {THROTTLED_TEXT}\n"),
+            let text = if may_guess(request.request()) {
+                "401 sign in with the name and the password of a user\n".to_owned()
+            } else {
+                format!("401 {THROTTLED_TEXT}\n")
             };
             let challenge = (WWW_AUTHENTICATE, "Basic realm=\"Keyway\", charset=\"UTF-8\"");
             let response =
@@ -131,10 +132,12 @@ fn is_scrape(request: &HttpRequest, admin: &DashboardAdmin) -> bool {
 async fn signed_in<'a>(request: &HttpRequest, admin: &'a DashboardAdmin) -> Option<&'a User> {
     let (name, password) = credentials(request)?;
     audit::note(request, |notes| notes.user.clone_from(&name));
-    let Some(passwords) = request.app_data::<web::Data<Passwords>>().filter(|_| may_guess(request))
-    else {
-        note_guess(request, None);
-        return None;
+    let passwords = match request.app_data::<web::Data<Passwords>>() {
+        Some(passwords) if may_guess(request) => passwords,
+        _ => {
+            note_guess(request, None);
+            return None;
+        }
     };
     let user = admin.users.iter().find(|user| user.name == name);
     let is_valid = user.is_some_and(|user| admin.secrets.is_second_login(user, &password))

@@ -183,9 +183,12 @@ async fn execute(request: &HttpRequest, admin: &DashboardAdmin, mut order: Order
     if request.query_string().split('&').any(|pair| pair.starts_with("confirm=")) {
         return Err(Refusal::new(advice));
     }
-    orders::run(request, admin, order).await.map_err(|refusal| match refusal.needs_confirmation {
-        true => Refusal::new(format!("{refusal}. {advice}")),
-        false => refusal,
+    orders::run(request, admin, order).await.map_err(|refusal| {
+        if refusal.needs_confirmation {
+            Refusal::new(format!("{refusal}. {advice}"))
+        } else {
+            refusal
+        }
     })
 }
 
@@ -259,7 +262,8 @@ fn group_order<'p>(parts: &[&'p str]) -> Parsed<'p> {
             (*xauth, Order::Promote { group: gid(id)?, addr: (*addr).to_owned() })
         }
         ["replica-groups", xauth, id, addr, value] => {
-            let (group, addr) = (Some(gid(id)?), Some((*addr).to_owned()));
+            let group = Some(gid(id)?);
+            let addr = Some((*addr).to_owned());
             (*xauth, Order::SetReplicaReads { group, addr, is_enabled: flag("value", value)? })
         }
         ["replica-groups-all", xauth, value] => {
@@ -284,12 +288,14 @@ fn slots_order<'p>(parts: &[&'p str], body: &[u8]) -> Parsed<'p> {
             (*xauth, Order::Migrate { slots, allow, options: None })
         }
         ["action", "create-some", xauth, source, target, count] => {
-            let (source, target) = (number("src", source)?, number("dst", target)?);
+            let source = number("src", source)?;
+            let target = number("dst", target)?;
             let count = count.parse().map_err(|_| Refusal::new("invalid num"))?;
             (*xauth, Order::MigrateSome { source, target, count, allow })
         }
         ["action", "create-range", xauth, first, last, group] => {
-            let (first, last) = (number("beg", first)?, number("end", last)?);
+            let first = number("beg", first)?;
+            let last = number("end", last)?;
             let group = number("gid", group)?;
             if first > last {
                 let reason = format!("invalid slots: the first one, {first}, is after {last}");
@@ -351,8 +357,9 @@ fn check_xauth(request: &HttpRequest, admin: &DashboardAdmin) -> Result<(), Refu
 }
 
 fn check(admin: &DashboardAdmin, given: &str) -> Result<(), Refusal> {
-    match dashboard_xauth(&admin.model.product_name).matches(given.as_bytes()) {
-        true => Ok(()),
-        false => Err(Refusal::new("invalid xauth, please check product name & auth")),
+    if dashboard_xauth(&admin.model.product_name).matches(given.as_bytes()) {
+        Ok(())
+    } else {
+        Err(Refusal::new("invalid xauth, please check product name & auth"))
     }
 }

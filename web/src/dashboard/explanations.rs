@@ -25,8 +25,10 @@ static HTML: LazyLock<String> = LazyLock::new(|| {
         // Writing to a string cannot fail.
         let _ = writeln!(html, "<h2>{subject}</h2>");
         for Explanation { kind, meaning, effect, advice } in *kinds {
-            let (name, [meaning, effect, advice]) =
-                (kind.name(), [*meaning, effect, advice].map(with_code));
+            let name = kind.name();
+            let meaning = with_code(meaning);
+            let effect = with_code(effect);
+            let advice = with_code(advice);
             let _ = writeln!(
                 html,
                 "<section class=card id={name}><h3><code>{name}</code></h3><p>{meaning}\

@@ -38,7 +38,7 @@ const GROUPS_MAX: usize = 50;
 #[rtype(result = "HistoryReport")]
 struct QuerySeries(Vec<u16>);
 
-/// See the module.
+/// Keeps the series of the last hour for the product and its groups.
 pub struct ProductHistoryActor {
     dashboard: Addr<DashboardActor>,
     history: History,
@@ -116,7 +116,7 @@ pub(super) struct Selection {
     groups: String,
 }
 
-/// See the module.
+/// Serves `GET /api/keyway/history`: the series of the product and of the selected groups.
 pub(super) async fn page(
     request: HttpRequest,
     admin: Data<DashboardAdmin>,

@@ -12,7 +12,8 @@ use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 use crate::shared::security::{guess, header};
 
-/// See the module. Without the proof, everyone could search the network for servers.
+/// Serves `GET /api/keyway/liveness`: which servers answer this dashboard. A request needs a
+/// proof, because otherwise everyone could search the network for servers.
 pub(super) async fn page(
     request: HttpRequest,
     questioners: Data<Questioners>,

@@ -20,7 +20,7 @@ pub(super) struct Selection {
     group: Option<u16>,
 }
 
-/// See the module.
+/// Serves `GET /api/keyway/memory`: the last measurement of what fills the memory, or `null`.
 pub(super) async fn page(
     request: HttpRequest,
     admin: Data<DashboardAdmin>,
@@ -30,7 +30,7 @@ pub(super) async fn page(
         return Ok(response);
     }
     let measured = ask(&admin, QueryMemory(selection.group)).await?;
-    Ok(reply::compact_json(&measured.map(|it| protected(&admin, it))))
+    Ok(reply::compact_json(&measured.map(|measured| protected(&admin, measured))))
 }
 
 /// Replaces the names that the proxies would not show to this reader.
@@ -45,9 +45,9 @@ fn protected(admin: &DashboardAdmin, (mut report, names): Measured) -> MemoryRep
         Some(names) => (names, format!("`key_names` is `{names}`")),
     };
     let password = admin.secrets.hash_password();
-    let (keys, prefixes) = (&mut report.usage.largest, &mut report.usage.prefixes);
-    let prefixes = prefixes.iter_mut().map(|it| &mut it.name).filter(|name| !name.is_empty());
-    for name in keys.iter_mut().map(|it| &mut it.name).chain(prefixes) {
+    let key_names = report.usage.largest.iter_mut().map(|key| &mut key.name);
+    let prefix_names = report.usage.prefixes.iter_mut().map(|prefix| &mut prefix.name);
+    for name in key_names.chain(prefix_names.filter(|name| !name.is_empty())) {
         *name = replaced(names, password, name.as_bytes()).unwrap_or_default();
     }
     MemoryReport { hidden_because: Some(reason), ..report }

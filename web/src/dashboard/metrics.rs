@@ -15,7 +15,7 @@ use crate::metrics::product::{Leadership, render};
 use crate::metrics::security::SecurityView;
 use crate::shared::reply::{Refusal, Response};
 
-/// See the module.
+/// Serves `GET /metrics` of a dashboard. Only the leader reports the state of the product.
 pub(super) async fn page(admin: Data<DashboardAdmin>) -> Response {
     let role = admin.dashboard.send(QueryOverview).timeout(ACTOR_TIMEOUT).await;
     let security = SecurityView::now(&admin.files, admin.audit.as_deref());

@@ -41,7 +41,7 @@ pub fn check_hashes(users: &[User]) -> Result<(), String> {
     }
 }
 
-/// See the module.
+/// Checks the passwords of users, computes one hash at a time, and remembers the correct ones.
 pub(super) struct Passwords {
     /// By user: a fast digest of its hash and its password.
     verified: RefCell<BTreeMap<String, Vec<u8>>>,
@@ -69,7 +69,8 @@ impl Passwords {
         else {
             return user.is_some_and(|user| user.password.matches(password.as_bytes()));
         };
-        let (hash, password) = (hashed.password.expose().to_owned(), password.to_owned());
+        let hash = hashed.password.expose().to_owned();
+        let password = password.to_owned();
         let digest = Sha256::new().chain_update(&hash).chain_update(&password).finalize().to_vec();
         let is_known = || self.verified.borrow().get(name) == Some(&digest);
         if is_known() {

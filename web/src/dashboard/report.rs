@@ -22,7 +22,7 @@ use super::{DashboardAdmin, Outdated};
 use crate::shared::reply;
 use crate::shared::reply::Response;
 
-/// See the module.
+/// Serves `GET /api/keyway/product`: the state of the product.
 pub(super) async fn page(request: HttpRequest, admin: Data<DashboardAdmin>) -> Response {
     if let Some(response) = pass_on(&request, &admin, Vec::new()).await? {
         return Ok(response);
@@ -34,8 +34,8 @@ pub(super) async fn page(request: HttpRequest, admin: Data<DashboardAdmin>) -> R
     if let Some(Outdated { seconds, error }) = outdated {
         report.outdated_for = Some(seconds);
         let text = format!(
-            "this is the state of {seconds} s ago: the dashboards have no contact with the coordinator \
-             ({error}), so nothing can be changed, and no dead primary is replaced"
+            "this is the state of {seconds} s ago: the dashboards have no contact with the \
+             coordinator ({error}), so nothing can be changed, and no dead primary is replaced"
         );
         let outdated = ProblemReport {
             kind: ProblemKind::NoCoordinator.name().to_owned(),
@@ -131,7 +131,7 @@ pub(super) fn report(
         placement: product.placement().clone(),
         presets: routing::placement::PRESETS
             .iter()
-            .map(|it| (it.name.to_owned(), it.rules().map(String::from).collect()))
+            .map(|preset| (preset.name.to_owned(), preset.rules().map(String::from).collect()))
             .collect(),
         migrations: migrations.collect(),
         waiting: slots(&|slot| slot.action.state == ActionState::Pending && !is_copied(slot)),
@@ -255,7 +255,11 @@ fn server(server: &GroupServer, group: &Group, overview: &ProductOverview) -> Se
         memory_growth: overview.growth.get(&server.addr).copied(),
         ops: number("instantaneous_ops_per_sec"),
         clients: number("connected_clients"),
-        lag: lag(info, group, overview).filter(|_| !overview.wrong_roles.contains(&server.addr)),
+        lag: if overview.wrong_roles.contains(&server.addr) {
+            None
+        } else {
+            lag(info, group, overview)
+        },
         sync: sync.to_owned(),
         serves_reads: server.replica_group,
         has_wrong_role: overview.wrong_roles.contains(&server.addr),
@@ -272,7 +276,8 @@ fn in_sync<'g>(
 ) -> impl Iterator<Item = &'g String> {
     let durability = overview.product.durability();
     durability.replicas(group).filter(move |addr| {
-        let info = overview.observations.servers.get(*addr).and_then(|it| it.answer.as_ref().ok());
+        let observed = overview.observations.servers.get(*addr);
+        let info = observed.and_then(|observed| observed.answer.as_ref().ok());
         let run_id = info.and_then(|info| info.get("run_id"));
         run_id.is_none_or(|id| durability.has_member(group.id, addr, id) == Some(true))
     })

@@ -18,7 +18,7 @@ fn values(first: &Secret, second: &Secret) -> Vec<Secret> {
 }
 
 impl AcceptedSecrets {
-    /// Those of the settings.
+    /// The secrets that the settings of a dashboard contain.
     #[must_use]
     pub fn of(config: &DashboardConfig) -> Self {
         let product_passwords = values(&config.product_auth, &config.second_server_password);

@@ -23,7 +23,7 @@ const DOWN_SECONDS_MAX: i64 = 1_000_000_000;
 
 const DOWN_SECONDS: &str = "master_link_down_since_seconds";
 
-/// See the module.
+/// The statistics of a product, as Codis' dashboard writes them in JSON.
 #[derive(Serialize)]
 pub(super) struct ProductStats<'o> {
     closed: bool,
@@ -174,7 +174,9 @@ fn show_as_replica(info: &mut ServerInfo, primary: &str) {
     }
     // `codis-ha` only promotes a replica with a downtime, and only a parked one has the data of its primary.
     let down = info.remove(DOWN_SECONDS).and_then(|seconds| seconds.parse::<i64>().ok());
-    if let Some(down) = down.filter(|_| is_parked(info)) {
+    if let Some(down) = down
+        && is_parked(info)
+    {
         let down = if down < DOWN_SECONDS_MAX { down } else { 0 };
         info.insert(DOWN_SECONDS.to_owned(), down.to_string());
     }

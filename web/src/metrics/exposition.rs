@@ -102,8 +102,9 @@ pub(crate) fn write_histogram(
     bounds: impl IntoIterator<Item = (u64, f64)>,
     sum: impl Display,
 ) {
-    let (mut bins, mut up_to, bucket) =
-        (latency.cumulative().peekable(), 0, format!("{name}_bucket"));
+    let mut bins = latency.cumulative().peekable();
+    let mut up_to = 0;
+    let bucket = format!("{name}_bucket");
     for (bound_us, shown) in bounds {
         while let Some((_, seen)) = bins.next_if(|(upper_us, _)| *upper_us <= bound_us) {
             up_to = seen;

@@ -12,44 +12,83 @@ use super::table::{BUILD_INFO, Kind, Metric, metrics};
 
 metrics! {
     ALL;
-    INFO: Gauge, "keyway_dashboard_info", ["product"], "Always 1. The label is the name of the product.";
-    LEADER: Gauge, "keyway_dashboard_leader", [], "1 if this dashboard is the leader. Only the leader has the following metrics.";
-    EPOCH: Gauge, "keyway_product_epoch", [], "Number of the leader. Each new leader has a higher one.";
-    REQUESTS: Counter, "keyway_product_changes_total", ["result"], "Requested changes since this dashboard is the leader. result: done, failed (also refused ones).";
+    INFO: Gauge, "keyway_dashboard_info", ["product"],
+        "Always 1. The label is the name of the product.";
+    LEADER: Gauge, "keyway_dashboard_leader", [],
+        "1 if this dashboard is the leader. Only the leader has the following metrics.";
+    EPOCH: Gauge, "keyway_product_epoch", [],
+        "Number of the leader. Each new leader has a higher one.";
+    REQUESTS: Counter, "keyway_product_changes_total", ["result"],
+        "Requested changes since this dashboard is the leader. result: done, failed (also refused \
+         ones).";
     PROBLEMS: Gauge, "keyway_product_problems", [], "Problems on the page of the dashboard.";
-    WARNINGS: Gauge, "keyway_product_warnings", [], "Warnings on the page of the dashboard: risks that have no effect yet.";
-    KINDS: Gauge, "keyway_product_findings", ["kind", "level", "group"], "Problems and warnings by their kind, such as refusing_primary. level: problem, warning. The group may be empty.";
+    WARNINGS: Gauge, "keyway_product_warnings", [],
+        "Warnings on the page of the dashboard: risks that have no effect yet.";
+    KINDS: Gauge, "keyway_product_findings", ["kind", "level", "group"],
+        "Problems and warnings by their kind, such as refusing_primary. level: problem, warning. \
+         The group may be empty.";
     GROUPS: Gauge, "keyway_product_groups", [], "Groups.";
     GROUP_SLOTS: Gauge, "keyway_product_group_slots", ["group"], "Slots of a group.";
-    SLOTS: Gauge, "keyway_product_slots", ["state"], "Slots by state. state: assigned, offline (without a group), migrating, waiting (for their migration). Migrating and waiting ones are also assigned.";
-    SERVER_UP: Gauge, "keyway_product_server_up", ["group", "server", "role"], "1 if the server answers the dashboard. role: primary, replica.";
-    SERVER_ROLE: Gauge, "keyway_product_server_role_correct", ["group", "server", "role"], "1 if the server has the role that the product expects.";
-    SERVER_KEYS: Gauge, "keyway_product_server_keys", ["group", "server", "role"], "Keys in all databases.";
-    SERVER_MEMORY: Gauge, "keyway_product_server_memory_bytes", ["group", "server", "role"], "Used memory.";
-    SERVER_MEMORY_MAX: Gauge, "keyway_product_server_memory_max_bytes", ["group", "server", "role"], "The setting maxmemory; 0: no limit.";
-    SERVER_REQUESTS: Gauge, "keyway_product_server_requests_per_second", ["group", "server", "role"], "Requests per second.";
-    SERVER_LAG: Gauge, "keyway_product_replica_lag_bytes", ["group", "server"], "Bytes that a replica has not received. Absent if it is not connected to its primary.";
-    PROXY_UP: Gauge, "keyway_product_proxy_up", ["proxy"], "1 if the proxy answers the dashboard. The label is the address of its admin API.";
-    PROXY_ONLINE: Gauge, "keyway_product_proxy_online", ["proxy"], "1 if the proxy accepts clients.";
-    PRIMARY_DEAD: Gauge, "keyway_product_primary_dead", ["group", "server"], "1 if most dashboards and proxies have had no answer from the primary for failover_after. Absent with failover = \"off\" and while it answers.";
-    IN_SYNC: Gauge, "keyway_product_in_sync_replicas", ["group"], "Replicas that can take over without losing an acknowledged write. Absent with durability off, and for groups without slots.";
-    FAILOVER_TIME: Gauge, "keyway_product_failover_timestamp_seconds", ["group"], "When a replica last replaced a dead primary, in seconds since 1970.";
-    FAILOVER_LOSS: Gauge, "keyway_product_failover_lost_bytes", ["group"], "Bytes of the replication stream that the new primary had not received in this failover: at least these, and exactly these once the process of the old primary has answered again. Absent instead of an uncertain 0.";
-    FAILOVER_LOST_TIME: Gauge, "keyway_product_failover_lost_seconds", ["group"], "Time in which the old primary had accepted these writes, as far as it is known.";
-    RESTART_TIME: Gauge, "keyway_product_restart_loss_timestamp_seconds", ["group"], "When the primary last came back with less data while no other server had it, in seconds since 1970.";
-    RESTART_LOSS: Gauge, "keyway_product_restart_lost_keys", ["group"], "How many fewer keys it had then. Absent if it had as many, but older ones.";
-    BACKUP_AGE: Gauge, "keyway_product_backup_age_seconds", [], "Age of the last complete backup of the keys. Absent if there is none.";
+    SLOTS: Gauge, "keyway_product_slots", ["state"],
+        "Slots by state. state: assigned, offline (without a group), migrating, waiting (for their \
+         migration). Migrating and waiting ones are also assigned.";
+    SERVER_UP: Gauge, "keyway_product_server_up", ["group", "server", "role"],
+        "1 if the server answers the dashboard. role: primary, replica.";
+    SERVER_ROLE: Gauge, "keyway_product_server_role_correct", ["group", "server", "role"],
+        "1 if the server has the role that the product expects.";
+    SERVER_KEYS: Gauge, "keyway_product_server_keys", ["group", "server", "role"],
+        "Keys in all databases.";
+    SERVER_MEMORY: Gauge, "keyway_product_server_memory_bytes", ["group", "server", "role"],
+        "Used memory.";
+    SERVER_MEMORY_MAX: Gauge, "keyway_product_server_memory_max_bytes", ["group", "server", "role"],
+        "The setting maxmemory; 0: no limit.";
+    SERVER_REQUESTS: Gauge, "keyway_product_server_requests_per_second",
+        ["group", "server", "role"],
+        "Requests per second.";
+    SERVER_LAG: Gauge, "keyway_product_replica_lag_bytes", ["group", "server"],
+        "Bytes that a replica has not received. Absent if it is not connected to its primary.";
+    PROXY_UP: Gauge, "keyway_product_proxy_up", ["proxy"],
+        "1 if the proxy answers the dashboard. The label is the address of its admin API.";
+    PROXY_ONLINE: Gauge, "keyway_product_proxy_online", ["proxy"],
+        "1 if the proxy accepts clients.";
+    PRIMARY_DEAD: Gauge, "keyway_product_primary_dead", ["group", "server"],
+        "1 if most dashboards and proxies have had no answer from the primary for failover_after. \
+         Absent with failover = \"off\" and while it answers.";
+    IN_SYNC: Gauge, "keyway_product_in_sync_replicas", ["group"],
+        "Replicas that can take over without losing an acknowledged write. Absent with durability \
+         off, and for groups without slots.";
+    FAILOVER_TIME: Gauge, "keyway_product_failover_timestamp_seconds", ["group"],
+        "When a replica last replaced a dead primary, in seconds since 1970.";
+    FAILOVER_LOSS: Gauge, "keyway_product_failover_lost_bytes", ["group"],
+        "Bytes of the replication stream that the new primary had not received in this failover: \
+         at least these, and exactly these once the process of the old primary has answered again. \
+         Absent instead of an uncertain 0.";
+    FAILOVER_LOST_TIME: Gauge, "keyway_product_failover_lost_seconds", ["group"],
+        "Time in which the old primary had accepted these writes, as far as it is known.";
+    RESTART_TIME: Gauge, "keyway_product_restart_loss_timestamp_seconds", ["group"],
+        "When the primary last came back with less data while no other server had it, in seconds \
+         since 1970.";
+    RESTART_LOSS: Gauge, "keyway_product_restart_lost_keys", ["group"],
+        "How many fewer keys it had then. Absent if it had as many, but older ones.";
+    BACKUP_AGE: Gauge, "keyway_product_backup_age_seconds", [],
+        "Age of the last complete backup of the keys. Absent if there is none.";
     BACKUP_KEYS: Gauge, "keyway_product_backup_keys", [], "Keys in that backup.";
     BACKUP_BYTES: Gauge, "keyway_product_backup_bytes", [], "Size of its files.";
     BACKUP_DURATION: Gauge, "keyway_product_backup_duration_seconds", [],
         "How long its command has run.";
     RESTORE_AGE: Gauge, "keyway_product_restore_age_seconds", [],
         "Age of the last proven restore of a backup. Absent if there is none.";
-    IMPORT_LAG: Gauge, "keyway_product_import_lag_seconds", [], "Age of the oldest change of a source that an import has not applied. Absent unless it follows.";
+    IMPORT_LAG: Gauge, "keyway_product_import_lag_seconds", [],
+        "Age of the oldest change of a source that an import has not applied. Absent unless it \
+         follows.";
     PAUSED: Gauge, "keyway_product_migrations_paused", [], "1 while migrations are paused.";
-    MIGRATED_KEYS: Gauge, "keyway_product_migration_keys", ["source", "target"], "Keys that a running migration has moved, without those that requests have moved.";
-    MIGRATION_KEYS: Gauge, "keyway_product_migration_keys_expected", ["source", "target"], "Estimated number of keys of a running migration.";
-    MIGRATION_STUCK: Gauge, "keyway_product_migration_stuck", ["source", "target"], "1 if the last step of a migration has failed and is tried again, or if it waits for a replica.";
+    MIGRATED_KEYS: Gauge, "keyway_product_migration_keys", ["source", "target"],
+        "Keys that a running migration has moved, without those that requests have moved.";
+    MIGRATION_KEYS: Gauge, "keyway_product_migration_keys_expected", ["source", "target"],
+        "Estimated number of keys of a running migration.";
+    MIGRATION_STUCK: Gauge, "keyway_product_migration_stuck", ["source", "target"],
+        "1 if the last step of a migration has failed and is tried again, or if it waits for a \
+         replica.";
 }
 
 /// The state of a leader.
@@ -164,7 +203,9 @@ fn servers(text: &mut Exposition, product: &ProductReport) {
     }
     let mut lags = text.family(&SERVER_LAG);
     for (group, role, server) in answering() {
-        if let Some(lag) = server.lag.filter(|_| *role == "replica") {
+        if *role == "replica"
+            && let Some(lag) = server.lag
+        {
             lags.sample(&[group, &server.addr], lag);
         }
     }
@@ -172,13 +213,12 @@ fn servers(text: &mut Exposition, product: &ProductReport) {
 
 fn failovers(text: &mut Exposition, product: &ProductReport) {
     let mut in_sync = text.family(&IN_SYNC);
-    for group in
-        product.groups.iter().filter(|it| !product.durability.is_off() && !it.slots.is_empty())
-    {
-        in_sync.sample(
-            &[&group.id.to_string()],
-            group.servers.iter().filter(|it| product.in_sync.contains(&it.addr)).count(),
-        );
+    if !product.durability.is_off() {
+        for group in product.groups.iter().filter(|group| !group.slots.is_empty()) {
+            let servers =
+                group.servers.iter().filter(|server| product.in_sync.contains(&server.addr));
+            in_sync.sample(&[&group.id.to_string()], servers.count());
+        }
     }
     let mut dead = text.family(&PRIMARY_DEAD);
     for silent in &product.silent_primaries {
@@ -260,9 +300,10 @@ fn backups(text: &mut Exposition, product: &ProductReport) {
 }
 
 fn import(text: &mut Exposition, product: &ProductReport) {
-    let (lag_ms, mut lag) =
-        (product.import.as_ref().and_then(|it| it.lag_ms), text.family(&IMPORT_LAG));
-    lag_ms.inspect(|ms| lag.sample(&[], Duration::from_millis(*ms).as_secs_f64()));
+    let mut lag = text.family(&IMPORT_LAG);
+    if let Some(lag_ms) = product.import.as_ref().and_then(|import| import.lag_ms) {
+        lag.sample(&[], Duration::from_millis(lag_ms).as_secs_f64());
+    }
 }
 
 fn migrations(text: &mut Exposition, product: &ProductReport) {
@@ -275,7 +316,8 @@ fn migrations(text: &mut Exposition, product: &ProductReport) {
     for (metric, value) in metrics {
         let mut family = text.family(metric);
         for migration in &product.migrations {
-            let (source, target) = (migration.source.to_string(), migration.target.to_string());
+            let source = migration.source.to_string();
+            let target = migration.target.to_string();
             family.sample(&[&source, &target], value(migration));
         }
     }

@@ -8,9 +8,14 @@ use super::table::{Kind, Metric, metrics};
 
 metrics! {
     ALL;
-    EXPIRY: Gauge, "keyway_certificate_expiry_timestamp_seconds", ["setting"], "When the certificate in use expires, in Unix time. For a file with authorities: the last one.";
-    FILE_PROBLEM: Gauge, "keyway_file_problem", ["setting"], "1 if a file with certificates or users is invalid, so that its previous content is used, or if its certificate has expired.";
-    AUDIT_LOST: Counter, "keyway_audit_lines_lost_total", [], "Lines that could not be written to the audit log.";
+    EXPIRY: Gauge, "keyway_certificate_expiry_timestamp_seconds", ["setting"],
+        "When the certificate in use expires, in Unix time. For a file with authorities: the last \
+         one.";
+    FILE_PROBLEM: Gauge, "keyway_file_problem", ["setting"],
+        "1 if a file with certificates or users is invalid, so that its previous content is used, \
+         or if its certificate has expired.";
+    AUDIT_LOST: Counter, "keyway_audit_lines_lost_total", [],
+        "Lines that could not be written to the audit log.";
 }
 
 /// The current values.
@@ -28,7 +33,9 @@ impl SecurityView {
     pub(super) fn write(&self, text: &mut Exposition) {
         let mut expiries = text.family(&EXPIRY);
         for file in &self.files {
-            file.expires.inspect(|time| expiries.sample(&[&file.setting], time));
+            if let Some(time) = file.expires {
+                expiries.sample(&[&file.setting], time);
+            }
         }
         let mut problems = text.family(&FILE_PROBLEM);
         for file in &self.files {

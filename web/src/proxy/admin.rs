@@ -62,7 +62,8 @@ pub(crate) fn no_response(_: MailboxError) -> Refusal {
     Refusal::new(NO_RESPONSE)
 }
 
-/// The same for a change, which the actor may have made or may still make.
+/// The refusal when an actor does not confirm a change in time. The actor may have made the
+/// change, or may still make it.
 pub(crate) fn no_result(_: MailboxError) -> Refusal {
     Refusal::unfinished(NO_RESPONSE)
 }

@@ -111,7 +111,7 @@ pub(crate) async fn fill_slots(
         admin.shared.primary_losses.note();
     }
     // The slots must not be used with other rules, so they are only sent afterwards.
-    let rules = announcement.as_ref().and_then(|it| it.placement.as_ref());
+    let rules = announcement.as_ref().and_then(|announcement| announcement.placement.as_ref());
     if placement::follow(rules, Some(&fill), &admin).await?
         && let Some(number) = request.headers().get(UPDATE_HEADER)
     {

@@ -127,8 +127,8 @@ pub(crate) fn check_source_of_slots(admin: &Admin) -> Result<(), Refusal> {
         return Ok(());
     }
     let text = format!(
-        "the slots of this proxy come from its coordinator (topology = `{topology}`): use the dashboard \
-         of the product"
+        "the slots of this proxy come from its coordinator (topology = `{topology}`): use the \
+         dashboard of the product"
     );
     Err(Refusal::new(text))
 }

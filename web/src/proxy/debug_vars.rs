@@ -72,7 +72,8 @@ struct Memory {
 
 impl Memory {
     fn of(usage: &ProcessUsage) -> Self {
-        let (alloc, sys) = (usage.vm_rss, usage.vm_size);
+        let alloc = usage.vm_rss;
+        let sys = usage.vm_size;
         Self { alloc, sys, heap_alloc: alloc, heap_sys: sys, heap_inuse: alloc }
     }
 }
@@ -219,7 +220,8 @@ async fn router_of_commands(admin: &Admin) -> Result<Router, Refusal> {
 fn info_of(admin: &Admin) -> ProxyForm {
     let report = coordinator::report(admin);
     let is_online = report.is_some_and(|report| report.membership == MembershipState::Online);
-    let (config, model) = (&admin.shared.settings.config, &admin.identity.model);
+    let config = &admin.shared.settings.config;
+    let model = &admin.identity.model;
     let addr = |given: &str, configured: &str, port: u16| {
         advertised(config.topology, given, configured, port, &model.hostname)
     };

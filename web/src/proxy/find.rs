@@ -41,9 +41,16 @@ fn key_in(query: &str) -> Option<Vec<u8>> {
 fn without_escapes(mut text: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());
     while let Some((&first, rest)) = text.split_first() {
-        let escape = rest.split_at_checked(2).filter(|_| first == b'%');
-        let escaped = escape.and_then(|(digits, rest)| Some((byte_of(digits)?, rest)));
-        let (byte, rest) = escaped.unwrap_or((if first == b'+' { b' ' } else { first }, rest));
+        let (byte, rest) = if first == b'%'
+            && let Some((digits, after_digits)) = rest.split_at_checked(2)
+            && let Some(escaped) = byte_of(digits)
+        {
+            (escaped, after_digits)
+        } else if first == b'+' {
+            (b' ', rest)
+        } else {
+            (first, rest)
+        };
         bytes.push(byte);
         text = rest;
     }
@@ -88,7 +95,8 @@ pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Respo
     let view = View::now(&admin).await?;
     let placement = view.table.placement();
     let slots = placement.of(database);
-    let (slot, rule) = (slots.current_slot_of(&key), slots.rule_of(&key).map(ToString::to_string));
+    let slot = slots.current_slot_of(&key);
+    let rule = slots.rule_of(&key).map(ToString::to_string);
     let found = view.slots().find(|(id, ..)| *id == slot);
     Ok(found.map_or_else(reply::not_found, |(_, assignment, state)| {
         reply::json(&KeyLocation { rule, ..location(&key, slot, assignment, state) })

@@ -104,7 +104,7 @@ impl Totals {
     }
 }
 
-/// See the module.
+/// Keeps the proxy's figures of the last hour for the live page.
 pub struct HistoryActor {
     admin: Admin,
     last: Option<Totals>,

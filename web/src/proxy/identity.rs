@@ -9,7 +9,7 @@ use config::{Config, ProtoType, Secret};
 use crate::proxy::key_names::KeyAliases;
 use crate::shared::hosts::HostNames;
 
-/// See the module.
+/// Who this proxy is: its public description, and the xauths and host names that it accepts.
 #[derive(Clone, Debug)]
 pub struct Identity {
     /// The public description of the proxy.
@@ -47,7 +47,8 @@ impl Identity {
             .map(|part| part.to_string_lossy())
             .join(" ");
         let passwords = config.admin_passwords().into_iter();
-        let xauths = passwords.map(|it| auth::proxy_xauth(&config.product_name, it, &token));
+        let xauths =
+            passwords.map(|password| auth::proxy_xauth(&config.product_name, password, &token));
         let xauths = xauths.collect();
         let host = &config.host_admin;
         let admin_addr = addresses::advertised("host_admin", host, admin, &hostname).await?;

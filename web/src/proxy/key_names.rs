@@ -27,7 +27,8 @@ pub(crate) fn replacement(config: &Config, key: &[u8]) -> Option<String> {
     replaced(config.key_names, passwords.first().map_or("", |password| password.expose()), key)
 }
 
-/// The same for a setting. Without the password, nobody can test a guess against a hash.
+/// What is shown instead of a key with this value of `key_names`. `None`: the key itself. Without
+/// the password, nobody can test a guess against a hash.
 pub(crate) fn replaced(names: KeyNames, password: &str, key: &[u8]) -> Option<String> {
     match names {
         KeyNames::Show => None,
@@ -46,11 +47,14 @@ pub(crate) fn replaced(names: KeyNames, password: &str, key: &[u8]) -> Option<St
 
 /// Removes the keys from a report. Errors and warnings may name some.
 pub(crate) fn protect_moves(config: &Config, mut report: MoverReport) -> MoverReport {
-    for one in report.moves.iter_mut().filter(|_| config.key_names != KeyNames::Show) {
-        for big in &mut one.big_keys {
+    if config.key_names == KeyNames::Show {
+        return report;
+    }
+    for slot_move in &mut report.moves {
+        for big in &mut slot_move.big_keys {
             big.key = replacement(config, big.key.as_bytes()).unwrap_or_default();
         }
-        for text in [&mut one.error, &mut one.warning].into_iter().flatten() {
+        for text in [&mut slot_move.error, &mut slot_move.warning].into_iter().flatten() {
             "see `keyway admin slots status`".clone_into(text);
         }
     }

@@ -117,7 +117,8 @@ impl Live {
         now: SystemTime,
     ) -> Self {
         let slots = runs(view.slots());
-        let (latency, backend_latency) = (view.forwarded_latency(), view.backend_latency());
+        let latency = view.forwarded_latency();
+        let backend_latency = view.backend_latency();
         let overview = view.overview;
         Self {
             version: overview.version,
@@ -192,8 +193,12 @@ fn bins(snapshot: &Snapshot) -> Bins {
 
 fn command_line(command: Command) -> CommandLine {
     let Command { name, counts } = command;
-    let (calls, errors, latency_us) = (counts.calls, counts.errors, counts.latency_us);
-    CommandLine { command: name, calls, errors, latency_us }
+    CommandLine {
+        command: name,
+        calls: counts.calls,
+        errors: counts.errors,
+        latency_us: counts.latency_us,
+    }
 }
 
 fn backend_report(backend: Backend) -> BackendReport {

@@ -44,7 +44,8 @@ pub(crate) async fn change(request: HttpRequest, admin: AdminData, body: Payload
         let targets = change.migrating.iter().filter_map(|(_, slot)| slot.primary.clone());
         admin.workers.subscribe_on(Vec::from_iter(BTreeSet::from_iter(targets)), &admin.log).await;
     }
-    let (mover, id) = (mover(&admin)?, lock.id.clone());
+    let mover = mover(&admin)?;
+    let id = lock.id.clone();
     // The lease of a new lock starts before the slots are locked. It ends the lock if the owner
     // disappears now.
     let prepared = mover.send(PrepareLock { order, lock }).timeout(ACTOR_TIMEOUT).await;

@@ -95,7 +95,7 @@ impl Sample {
     }
 }
 
-/// See the module.
+/// Computes Codis' statistics: rates over the last second, and counts since the last reset.
 pub struct MeterActor {
     shared: Arc<Shared>,
     /// The counters at the last reset.
@@ -132,7 +132,8 @@ impl MeterActor {
     }
 
     fn stats(&self, flags: Flags) -> Stats {
-        let (lifecycle, settings) = (&self.shared.lifecycle, &self.shared.settings);
+        let lifecycle = &self.shared.lifecycle;
+        let settings = &self.shared.settings;
         let usage = process_usage();
         let alive = self.shared.clients() as u64;
         let counts = Counts::read(&self.shared);

@@ -39,15 +39,13 @@ pub async fn compare_with_peers(admin: Admin) {
             && can_any_confirm(&http, in_sync.form().peers).await;
         rounds = if is_alone { ROUNDS_MIN.min(rounds + 1) } else { 0 };
         if admin.registration.set_cut_off(rounds == ROUNDS_MIN) {
-            match is_alone {
-                true => warn!(
+            if is_alone {
+                warn!(
                     admin.log,
                     "the proxy is not ready: it cannot confirm writes that another proxy can"
-                ),
-                false => info!(
-                    admin.log,
-                    "the proxy is no longer the only one that cannot confirm writes"
-                ),
+                );
+            } else {
+                info!(admin.log, "the proxy is no longer the only one that cannot confirm writes");
             }
         }
         sleep(PERIOD).await;

@@ -118,13 +118,15 @@ async fn accepted<T: DeserializeOwned + Serialize>(
 
 /// Refuses slots from a program that knows no rules: it would migrate the wrong keys.
 pub(crate) fn check_sender(request: &HttpRequest, admin: &Admin) -> Result<(), Refusal> {
-    let (rules, knows) =
-        (admin.shared.placement.rules(), request.headers().get(KNOWS_RULES_HEADER));
-    if rules.is_empty() || knows.is_some_and(|level| level == "2" || !rules.has_joins()) {
+    let rules = admin.shared.placement.rules();
+    let known_level = request.headers().get(KNOWS_RULES_HEADER);
+    let sender_knows_rules = known_level.is_some_and(|level| level == "2" || !rules.has_joins());
+    if rules.is_empty() || sender_knows_rules {
         return Ok(());
     }
     Err(Refusal::new(
-        "this proxy has placement rules, and the sender of the slots does not know them: use a current Keyway",
+        "this proxy has placement rules, and the sender of the slots does not know them: use a \
+         current Keyway",
     ))
 }
 

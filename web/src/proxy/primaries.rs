@@ -35,7 +35,11 @@ pub(crate) async fn expect(request: HttpRequest, admin: Data<Admin>, body: Paylo
     let before = admin.shared.expected_primaries.current().map(|old| old.holds_ms);
     if before.unwrap_or_default() != expectation.holds_ms {
         let primaries = Vec::from_iter(expectation.holds_ms.keys().map(BackendAddr::as_str));
-        info!(admin.log, "if one of these primaries is lost, requests will wait for its failover"; "backends" => primaries.join(","));
+        info!(
+            admin.log,
+            "if one of these primaries is lost, requests will wait for its failover";
+            "backends" => primaries.join(",")
+        );
     }
     if admin.shared.expect_primaries(expectation) {
         log_command(&request, &admin.log, "primaries");

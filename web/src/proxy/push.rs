@@ -25,6 +25,7 @@ mod influx;
 mod json;
 mod statsd;
 
+use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use admin_api::http::{HttpClient, HttpError};
@@ -37,6 +38,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
 use crate::proxy::admin::Admin;
 use crate::proxy::queries::current_stats;
 use crate::proxy::stats::Flags;
+use crate::shared::reply::Refusal;
 
 use health::Change;
 pub(crate) use health::Health;
@@ -70,6 +72,32 @@ impl Drop for Reports {
     fn drop(&mut self) {
         for task in &self.0 {
             task.abort();
+        }
+    }
+}
+
+/// Why a report has not reached its target.
+#[derive(Debug)]
+enum PushError {
+    /// The proxy could not read its own statistics.
+    Stats(Refusal),
+    Json(serde_json::Error),
+    Http(HttpError),
+    /// The receiver of the JSON document has responded with another status than 200.
+    Status(u16),
+    Influx(influx::WriteRefused),
+    Statsd(std::io::Error),
+}
+
+impl fmt::Display for PushError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Stats(refusal) => refusal.fmt(f),
+            Self::Json(error) => error.fmt(f),
+            Self::Http(error) => error.fmt(f),
+            Self::Status(status) => write!(f, "status {status}"),
+            Self::Influx(refused) => refused.fmt(f),
+            Self::Statsd(error) => error.fmt(f),
         }
     }
 }
@@ -110,7 +138,7 @@ impl Target {
         }
     }
 
-    async fn send(&self, admin: &Admin, stats: Stats, limit: Duration) -> Result<(), String> {
+    async fn send(&self, admin: &Admin, stats: Stats, limit: Duration) -> Result<(), PushError> {
         let model = &admin.identity.model;
         match self {
             Self::Json(target) => target.send(admin, stats, limit).await,
@@ -134,22 +162,26 @@ async fn run(target: Target, period: Duration, admin: Admin) {
         ticks.tick().await;
         let deadline = Instant::now() + limit;
         let sent = timeout_at(deadline, report(&target, &admin, limit)).await;
-        let sent = sent.unwrap_or_else(|_| Err(HttpError::Timeout(limit).to_string()));
+        let sent = sent.unwrap_or(Err(PushError::Http(HttpError::Timeout(limit))));
         log_change(health.note(sent.is_ok()), sent, &log);
         sleep(health.pause()).await;
     }
 }
 
-async fn report(target: &Target, admin: &Admin, limit: Duration) -> Result<(), String> {
-    let stats = current_stats(admin, Flags::RUNTIME).await.map_err(|error| error.to_string())?;
+async fn report(target: &Target, admin: &Admin, limit: Duration) -> Result<(), PushError> {
+    let stats = current_stats(admin, Flags::RUNTIME).await.map_err(PushError::Stats)?;
     target.send(admin, stats, limit).await
 }
 
 /// Logs when a target starts to fail and when it works again.
-pub(crate) fn log_change(change: Option<Change>, sent: Result<(), String>, log: &Logger) {
+pub(crate) fn log_change(
+    change: Option<Change>,
+    sent: Result<(), impl fmt::Display>,
+    log: &Logger,
+) {
     match (change, sent) {
         (Some(Change::Fails), Err(error)) => {
-            warn!(log, "cannot push metrics, reports are dropped"; "error" => error);
+            warn!(log, "cannot push metrics, reports are dropped"; "error" => error.to_string());
         }
         (Some(Change::Works), _) => info!(log, "metrics are pushed again"),
         _ => {}

@@ -110,10 +110,8 @@ pub(crate) async fn readyz(request: HttpRequest, admin: AdminData) -> Response {
         table.assignments().filter(|(_, assignment)| of(assignment)).count()
     };
     let lifecycle = &admin.shared.lifecycle;
-    let member = match coordinator::topology(&admin).is_in_coordinator() {
-        true => coordinator::report(&admin),
-        false => None,
-    };
+    let is_in_coordinator = coordinator::topology(&admin).is_in_coordinator();
+    let member = if is_in_coordinator { coordinator::report(&admin) } else { None };
     let readiness = Readiness {
         online: lifecycle.is_online(),
         draining: lifecycle.is_draining(),

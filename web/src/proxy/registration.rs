@@ -42,15 +42,16 @@ pub type DiskProblem = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 /// How a proxy was started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FirstSlots {
-    /// Its command line or its settings assign slots.
+    /// The command line or the settings of the proxy assign slots.
     Given,
-    /// It waits for a dashboard, with slots that it has saved as a proxy without one.
+    /// The proxy waits for a dashboard, with slots that it has saved as a proxy without one.
     Kept,
-    /// It waits for a dashboard, which has assigned all slots that it may have.
+    /// The proxy waits for a dashboard, which has assigned all slots that the proxy may have.
     Missing,
 }
 
-/// See the module.
+/// This proxy's registration with a dashboard: the generation of its slots, the groups, and the
+/// last contact.
 pub struct Registration {
     first_slots: FirstSlots,
     has_dashboard_argument: bool,
@@ -116,7 +117,7 @@ impl Registration {
         self.last_announcement().map(|joined| joined.dashboard).filter(|addr| !addr.is_empty())
     }
 
-    /// The same as [`Self::joined`], without the groups.
+    /// Like [`Self::joined`], but without the groups.
     fn last_announcement(&self) -> Option<Joined> {
         self.state().joined.as_ref().map(|Joined { dashboard, generation, .. }| Joined {
             dashboard: dashboard.clone(),
@@ -261,7 +262,8 @@ pub(crate) async fn before_fill(
     request: &HttpRequest,
     admin: &Admin,
 ) -> Result<Option<Announcement>, Refusal> {
-    let (registration, headers) = (&admin.registration, request.headers());
+    let registration = &admin.registration;
+    let headers = request.headers();
     let announcement: Option<Announcement> = headers
         .get(GENERATION_HEADER)
         .map(|value| serde_json::from_slice(value.as_bytes()))
@@ -288,7 +290,8 @@ pub(crate) async fn before_fill(
 pub(crate) async fn after_fill(announcement: Option<Announcement>, admin: &Admin) -> Response {
     let registration = &admin.registration;
     // A later update may have ended first.
-    let joined = announcement.filter(|it| registration.accepts(it)).map(|it| it.joined());
+    let accepted = announcement.filter(|announcement| registration.accepts(announcement));
+    let joined = accepted.map(|announcement| announcement.joined());
     if let Some(mut new) =
         joined.filter(|new| registration.last_announcement().as_ref() != Some(new))
     {

@@ -32,7 +32,8 @@ use crate::proxy::hot_keys;
 use crate::proxy::key_names::protect_moves;
 use crate::shared::reply::Refusal;
 
-/// See the module. Totals count from the start of the process.
+/// A snapshot of the proxy for the live page and the metrics. Totals count from the start of the
+/// process.
 pub(crate) struct View {
     pub(crate) overview: ProxyOverview,
     pub(crate) is_online: bool,
@@ -128,7 +129,7 @@ impl View {
             commands: commands(admin),
             backends: backends::by_addr(&overview.backends, &table),
             confirmations: sum(Vec::from_iter(
-                shared.counters.iter().map(|it| it.confirmations.snapshot()),
+                shared.counters.iter().map(|counters| counters.confirmations.snapshot()),
             )
             .iter()),
             latency: RequestClass::ALL.map(|class| (class, latency(shared, class))).into(),

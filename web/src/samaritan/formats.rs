@@ -111,7 +111,8 @@ fn write_samples(text: &mut String, name: &str, metric: &Metric, hostname: &str)
     match &metric.value {
         Value::Counter(value) | Value::Gauge(value) => write_sample(text, name, &labels, value),
         Value::Histogram(latency, unit_us) => {
-            let bounds = BOUNDS.map(|it| (u64::from(it) * unit_us / 1000, f64::from(it) / 1000.0));
+            let bounds =
+                BOUNDS.map(|bound| (u64::from(bound) * unit_us / 1000, f64::from(bound) / 1000.0));
             write_histogram(text, name, &labels, latency, bounds, latency.sum_us() / unit_us);
         }
     }

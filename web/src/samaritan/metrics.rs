@@ -162,13 +162,15 @@ fn of_clients(shared: &Shared) -> Vec<(&'static str, Value)> {
     let accepted = shared.sum(|counters| counters.clients_total.value());
     let active = shared.clients() as u64;
     let refused = shared.clients_refused.load(Ordering::Relaxed);
-    let (mut answered, mut failed) = (0, 0);
+    let mut answered = 0;
+    let mut failed = 0;
     for command in shared.commands.commands() {
         answered += latency(shared, command.id().index()).count();
         failed += CommandCounts::sum(shared, command.id().index()).errors;
     }
     let durations = RequestClass::ALL.map(|class| view::latency(shared, class));
-    let lengths: Vec<_> = shared.counters.iter().map(|it| it.connected_ms.snapshot()).collect();
+    let lengths: Vec<_> =
+        shared.counters.iter().map(|counters| counters.connected_ms.snapshot()).collect();
     let slow = |part| shared.sum(|counters| counters.slow.longest_in(part));
     vec![
         ("downstream.cx_total", Value::Counter(accepted)),
@@ -203,7 +205,8 @@ fn of_cluster(shared: &Shared) -> [(&'static str, Value); 4] {
 /// The connections to the servers and their requests.
 fn of_backends(backends: &[BackendStatus]) -> Vec<(&'static str, Value)> {
     let sum = |of: fn(&BackendStatus) -> u64| backends.iter().map(of).sum::<u64>();
-    let (replies, errors) = (sum(|conn| conn.replies_total), sum(|conn| conn.errors_total));
+    let replies = sum(|conn| conn.replies_total);
+    let errors = sum(|conn| conn.errors_total);
     let failures = sum(|conn| conn.failures_total);
     let is_open = |conn: &BackendStatus| matches!(conn.state, ConnState::Ready | ConnState::Stale);
     let active = sum(|conn| (conn.requests_in_flight + conn.requests_waiting) as u64);
@@ -212,7 +215,7 @@ fn of_backends(backends: &[BackendStatus]) -> Vec<(&'static str, Value)> {
         ("upstream.cx_total", Value::Counter(sum(|conn| conn.connects_total))),
         (
             "upstream.cx_active",
-            Value::Gauge(backends.iter().filter(|it| is_open(it)).count() as u64),
+            Value::Gauge(backends.iter().filter(|conn| is_open(conn)).count() as u64),
         ),
         ("upstream.rq_total", Value::Counter(replies + failures)),
         ("upstream.rq_success_total", Value::Counter(replies.saturating_sub(errors))),

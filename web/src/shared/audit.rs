@@ -42,7 +42,7 @@ const RENEWALS: [&str; 5] = [
 pub(crate) struct Notes {
     /// The user, also if its password is wrong.
     pub(crate) user: String,
-    /// It has sent a valid password.
+    /// The request has sent a valid password.
     pub(crate) is_verified: bool,
     pub(crate) has_wrong_secret: bool,
     pub(crate) body_bytes: usize,
@@ -79,10 +79,11 @@ impl Drop for Running {
     }
 }
 
-/// See the module.
+/// Runs a request, and writes it to the audit log if it may change something or has a wrong
+/// password.
 ///
 /// # Errors
-/// Those of the request itself.
+/// The handler of the request fails.
 pub(crate) async fn record<B: MessageBody>(
     request: ServiceRequest,
     next: Next<B>,
@@ -99,8 +100,9 @@ pub(crate) async fn record<B: MessageBody>(
         action: action(request.request()),
         ..AuditEntry::default()
     };
-    let (mut running, mut entry) =
-        (Running { log, entry: (is_change && !is_renewal).then(entry) }, entry());
+    let needs_entry_if_dropped = is_change && !is_renewal;
+    let mut running = Running { log, entry: needs_entry_if_dropped.then(entry) };
+    let mut entry = entry();
     let response = next.call(request).await;
     running.entry = None;
     let (notes, error) = match &response {

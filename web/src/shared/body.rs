@@ -33,9 +33,13 @@ pub(crate) async fn read(request: &HttpRequest, body: Payload) -> Result<Bytes, 
         return Err(too_large());
     }
     let connection = request.conn_data::<Rc<ConnectionState>>();
-    connection.iter().for_each(|connection| connection.read_body(true));
+    if let Some(connection) = connection {
+        connection.read_body(true);
+    }
     let read = timeout(BODY_TIMEOUT, body.to_bytes_limited(BODY_BYTES_MAX)).await;
-    connection.iter().for_each(|connection| connection.read_body(false));
+    if let Some(connection) = connection {
+        connection.read_body(false);
+    }
     match read {
         Ok(Ok(Ok(body))) if values_in(&body) > VALUES_MAX => {
             Err(Refusal::new(format!("the body has more than {VALUES_MAX} values")))

@@ -112,8 +112,8 @@ fn check_origin(request: &HttpRequest, hosts: &HostNames) -> Result<(), Refusal>
         return Ok(());
     }
     Err(Refusal::new(format!(
-        "requests from web pages of `{}` are refused: use curl or `keyway admin`; if the page belongs \
-         to your tools, add its host name to the setting `admin_hosts`",
+        "requests from web pages of `{}` are refused: use curl or `keyway admin`; if the page \
+         belongs to your tools, add its host name to the setting `admin_hosts`",
         origin.map_or_else(|| "other sites".to_owned(), excerpt)
     )))
 }

@@ -18,7 +18,7 @@ const HOSTS_FILE: &str = "/etc/hosts";
 /// Contains the search domains.
 const RESOLVER_FILE: &str = "/etc/resolv.conf";
 
-/// See the module.
+/// The names that the `Host` header of a request may contain. This prevents DNS rebinding.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HostNames {
     /// The names of this machine and the host of its admin address.
@@ -60,9 +60,9 @@ impl HostNames {
     }
 
     fn is_allowed(&self, host: &str) -> bool {
-        self.allowed.iter().any(|name| match name.starts_with('.') {
-            true => host.ends_with(name.as_str()),
-            false => host == name,
+        self.allowed.iter().any(|name| {
+            let is_domain = name.starts_with('.');
+            if is_domain { host.ends_with(name.as_str()) } else { host == name }
         })
     }
 }

@@ -24,7 +24,7 @@ pub(crate) struct Refusal {
     pub(crate) needs_confirmation: bool,
     /// The request has failed after it had begun.
     is_unfinished: bool,
-    /// The same request can succeed when another operation has ended.
+    /// The request can succeed if it is repeated after another operation has ended.
     is_busy: bool,
 }
 

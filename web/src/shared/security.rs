@@ -101,8 +101,8 @@ pub(crate) fn check_fleet_proof(
         return Ok(());
     }
     Err(Refusal::new(
-        "a request that names other proxies needs the header `Keyway-Proof`, which is computed from the \
-         password: use `keyway admin slots move`, or see docs/reference/admin-api.md",
+        "a request that names other proxies needs the header `Keyway-Proof`, which is computed \
+         from the password: use `keyway admin slots move`, or see docs/reference/admin-api.md",
     ))
 }
 

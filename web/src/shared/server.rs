@@ -142,8 +142,9 @@ pub(crate) fn listen(
             async move { created.await.map(Rc::new) }
         });
         apply_fn_factory(shared, move |socket: TcpStream, http| {
-            let (connections, entrance, http) =
-                (Rc::clone(&connections), Rc::clone(&entrance), Rc::clone(http));
+            let connections = Rc::clone(&connections);
+            let entrance = Rc::clone(&entrance);
+            let http = Rc::clone(http);
             let state = connections.open();
             async move {
                 let served = async {
@@ -205,7 +206,12 @@ impl Entrance {
         };
         let from = peer.map_or_else(String::new, |peer| peer.to_string());
         if self.lines.admit().is_some() {
-            info!(self.logs.log, "admin client refused: its handshake has failed"; "from" => &from, "error" => &error);
+            info!(
+                self.logs.log,
+                "admin client refused: its handshake has failed";
+                "from" => &from,
+                "error" => &error
+            );
         }
         let entry = AuditEntry { from, action: "connect".to_owned(), ..AuditEntry::default() };
         self.logs.audit.as_ref()?.write(&entry.ended(Some(error)), Some(RefusalKind::Admin));
@@ -226,7 +232,7 @@ async fn in_sequence(
         state.unblocked.notified().await;
     }
     let is_page = request.method().is_safe() && !HEALTH_CHECKS.contains(&request.path());
-    let pages = request.app_data::<web::Data<Semaphore>>().filter(|_| is_page).cloned();
+    let pages = if is_page { request.app_data::<web::Data<Semaphore>>().cloned() } else { None };
     let _credit = match &pages {
         Some(pages) => pages.acquire().await.ok(),
         None => None,

@@ -57,7 +57,9 @@ impl Throttle {
         let addr = network(addr);
         if guesses.len() >= ADDRESSES_MAX && !guesses.contains_key(&addr) {
             let quiet = guesses.iter().min_by_key(|(_, rate)| rate.at).map(|(addr, _)| *addr);
-            quiet.and_then(|addr| guesses.remove(&addr));
+            if let Some(quiet) = quiet {
+                guesses.remove(&quiet);
+            }
         }
         let new = || RateLimit::new(GUESSES_BURST, GUESSES_PER_SECOND, now);
         guesses.entry(addr).or_insert_with(new).take(now);

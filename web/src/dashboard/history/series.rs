@@ -65,7 +65,7 @@ pub(super) struct HistoryReport {
     pub(super) groups: BTreeMap<u16, Series>,
 }
 
-/// See the module.
+/// The series of the last hour, and the last counters, from which the next rates are computed.
 #[derive(Default)]
 pub(super) struct History {
     last: Readings,
@@ -134,7 +134,8 @@ fn rates(now: &Counters, last: Option<&Counters>) -> Point {
     let seconds = now.seen.saturating_duration_since(last.seen).as_secs_f32();
     // Without a newer answer, the rates are unknown.
     let rate = |now: u64, last: u64| {
-        now.checked_sub(last).filter(|_| seconds > 0.0).map(|growth| growth as f32 / seconds)
+        let growth = now.checked_sub(last)?;
+        (seconds > 0.0).then(|| growth as f32 / seconds)
     };
     Point {
         requests: rate(now.requests, last.requests),

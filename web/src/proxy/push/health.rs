@@ -23,7 +23,7 @@ pub(crate) enum Change {
     Works,
 }
 
-/// See the module.
+/// Counts the consecutive failures of a target, which decide on log lines and on the next pause.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     failures: usize,

@@ -9,7 +9,7 @@
 //! `runtime_gc_total_pausems` as a string. An InfluxDB with data of Codis therefore refuses the line:
 //! proxies of Codis and Keyway need separate databases.
 
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use admin_api::Model;
@@ -17,11 +17,12 @@ use admin_api::http::{HttpClient, Method, Response, excerpt, send};
 use admin_api::stats::Stats;
 use config::{Config, Secret};
 
+use super::PushError;
 use super::figures::{Figure, figures};
 
 const MEASUREMENT: &str = "codis_usage";
 
-/// See the module.
+/// An InfluxDB that receives a line for each report.
 pub(super) struct Influx {
     http: HttpClient,
     url: String,
@@ -42,13 +43,13 @@ impl Influx {
         }
     }
 
-    pub(super) async fn send(&self, line: String, limit: Duration) -> Result<(), String> {
+    pub(super) async fn send(&self, line: String, limit: Duration) -> Result<(), PushError> {
         let mut request = self.http.request(Method::POST, &self.url);
         if !self.user.is_empty() {
             request = request.basic_auth(&self.user, self.password.expose());
         }
         let response = send(request, line.into_bytes(), limit).await;
-        check(&response.map_err(|error| error.to_string())?)
+        check(&response.map_err(PushError::Http)?).map_err(PushError::Influx)
     }
 }
 
@@ -68,13 +69,27 @@ fn write_url(server: &str, database: &str) -> String {
     url
 }
 
+/// The response of an InfluxDB that has not stored a line.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct WriteRefused {
+    status: u16,
+    /// An excerpt of the body.
+    cause: String,
+}
+
+impl fmt::Display for WriteRefused {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "status {}: {}", self.status, self.cause)
+    }
+}
+
 /// An InfluxDB responds with 204, some HTTP proxies with 200.
-fn check(response: &Response) -> Result<(), String> {
+fn check(response: &Response) -> Result<(), WriteRefused> {
     if matches!(response.status, 200 | 204) {
         return Ok(());
     }
     let cause = String::from_utf8_lossy(&response.body);
-    Err(format!("status {}: {}", response.status, excerpt(&cause)))
+    Err(WriteRefused { status: response.status, cause: excerpt(&cause) })
 }
 
 /// The line of a report.
@@ -167,6 +182,9 @@ mod tests {
         assert_eq!(check(&response(204, "")), Ok(()));
         let body = "{\"error\":\"database not found: \\\"codis\\\"\"}\n";
         let expected = "status 404: {\"error\":\"database not found: \\\"codis\\\"\"}";
-        assert_eq!(check(&response(404, body)), Err(expected.to_owned()));
+        assert_eq!(
+            check(&response(404, body)).map_err(|error| error.to_string()),
+            Err(expected.to_owned())
+        );
     }
 }

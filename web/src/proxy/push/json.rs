@@ -7,13 +7,14 @@ use std::time::Duration;
 use admin_api::http::{HttpClient, Method, send};
 use admin_api::stats::Stats;
 
+use super::PushError;
 use crate::proxy::admin::Admin;
 use crate::proxy::queries::{COMPILED, VERSION};
 use crate::proxy::stats::Overview;
 
 const CONTENT_TYPE: &str = "application/json";
 
-/// See the module.
+/// A URL that receives a JSON document for each report.
 pub(super) struct Json {
     http: HttpClient,
     url: String,
@@ -29,7 +30,7 @@ impl Json {
         admin: &Admin,
         stats: Stats,
         limit: Duration,
-    ) -> Result<(), String> {
+    ) -> Result<(), PushError> {
         let overview = Overview {
             version: VERSION,
             compile: COMPILED,
@@ -38,12 +39,12 @@ impl Json {
             stats,
             slots: None,
         };
-        let body = serde_json::to_vec(&overview).map_err(|error| error.to_string())?;
+        let body = serde_json::to_vec(&overview).map_err(PushError::Json)?;
         let request = self.http.request(Method::POST, &self.url).content_type(CONTENT_TYPE);
-        let response = send(request, body, limit).await.map_err(|error| error.to_string())?;
+        let response = send(request, body, limit).await.map_err(PushError::Http)?;
         match response.status {
             200 => Ok(()),
-            status => Err(format!("status {status}")),
+            status => Err(PushError::Status(status)),
         }
     }
 }

@@ -22,6 +22,7 @@ use config::Config;
 use tokio::net::{UdpSocket, lookup_host};
 use tokio::time::timeout;
 
+use super::PushError;
 use super::figures::figures;
 
 /// The maximum size of a datagram, unless a single gauge is longer.
@@ -33,7 +34,7 @@ const REFUSAL_WAIT: Duration = Duration::from_millis(100);
 /// The maximum number of addresses to try. `localhost` often has two, and a StatsD listens on one.
 const ADDRESSES_MAX: usize = 4;
 
-/// See the module.
+/// A StatsD that receives each report as gauges over UDP.
 pub(super) struct Statsd {
     server: String,
     prefix: String,
@@ -47,9 +48,9 @@ impl Statsd {
         }
     }
 
-    pub(super) async fn send(&self, model: &Model, stats: &Stats) -> Result<(), String> {
+    pub(super) async fn send(&self, model: &Model, stats: &Stats) -> Result<(), PushError> {
         let lines = gauges(&self.prefix, model, stats);
-        send_lines(&self.server, &lines).await.map_err(|error| error.to_string())
+        send_lines(&self.server, &lines).await.map_err(PushError::Statsd)
     }
 }
 
