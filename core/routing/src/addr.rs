@@ -71,7 +71,7 @@ impl BackendAddr {
         self.0.starts_with(TLS_SCHEME)
     }
 
-    /// The same host and port, with or without TLS. Servers name others without a scheme.
+    /// This host and port, with or without TLS. Servers name other servers without a scheme.
     #[must_use]
     pub fn with_tls(&self, is_tls: bool) -> Self {
         let scheme = if is_tls { TLS_SCHEME } else { "" };

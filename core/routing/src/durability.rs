@@ -15,7 +15,7 @@ pub enum DurabilityMode {
     Off,
     /// When all in-sync replicas have it, if there are any.
     On,
-    /// The same, but without an in-sync replica it is refused.
+    /// When all in-sync replicas have it. Without an in-sync replica, the write is refused.
     Strict,
 }
 
@@ -43,7 +43,7 @@ impl FromStr for DurabilityMode {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         [Self::Off, Self::On, Self::Strict]
             .into_iter()
-            .find(|it| it.to_string() == text)
+            .find(|mode| mode.to_string() == text)
             .ok_or("expected off, on or strict")
     }
 }
@@ -55,9 +55,9 @@ pub enum ClientAccess {
     /// Everything.
     #[default]
     Open,
-    /// They may read.
+    /// Clients may only read.
     ReadOnly,
-    /// The keys are incomplete, so they may not use any.
+    /// The keys are incomplete, so clients may not use any.
     Loading,
 }
 
@@ -75,7 +75,8 @@ pub const REFUSALS_FIELD: &str = "unexpected_error_replies";
 /// Run ids by the address of their server.
 pub type RunIds = BTreeMap<String, String>;
 
-/// See the module.
+/// The dashboard's decision on which servers must have a write before a proxy acknowledges it,
+/// and on whether clients may write at all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DurabilityForm {
     /// The mode of the product.

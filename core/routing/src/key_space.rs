@@ -21,7 +21,7 @@ use crate::SlotId;
 use crc::{crc16, crc32};
 pub(crate) use notification::notified_key;
 
-/// See the module.
+/// How many slots there are, and which hash gives the slot of a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum KeySpace {
     /// The key space of Codis and of servers that Keyway shards itself.

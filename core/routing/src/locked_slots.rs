@@ -121,7 +121,8 @@ impl LockChange {
                 Place::Source => {}
                 // The record was removed after the slots had migrated, so the outcome is known.
                 Place::Target if matches!(self.order, LockOrder::Expire | LockOrder::Advance) => {
-                    let (state, changes) = (LockState::Migrating, Vec::new());
+                    let state = LockState::Migrating;
+                    let changes = Vec::new();
                     return Ok(LockPlan { state, changes, locks: None });
                 }
                 Place::Target => {}
@@ -273,10 +274,11 @@ impl SlotTable {
         &'t self,
         lock: &'t SlotLock,
     ) -> impl Iterator<Item = (SlotId, &'t BackendAddr)> {
-        let slots = lock.before.iter().filter(|_| lock.state == LockState::Migrating);
-        slots.filter_map(|(slot, _)| {
+        let slots = if lock.state == LockState::Migrating { &lock.before[..] } else { &[] };
+        slots.iter().filter_map(|(slot, _)| {
             let now = self.assignment(*slot);
-            now.primary.as_ref().filter(|_| now.is_migrating()).map(|primary| (*slot, primary))
+            let primary = now.primary.as_ref()?;
+            if now.is_migrating() { Some((*slot, primary)) } else { None }
         })
     }
 }

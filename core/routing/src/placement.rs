@@ -50,7 +50,8 @@ pub use usage::{Dismissal, KeyUsage};
 pub use verdict::{Judgement, UsageVerdict};
 pub use vouches::Vouches;
 
-/// See the module. Clones share their rules.
+/// Gives each key its slot: a key space, and the rules that say which bytes of a key are hashed.
+/// Clones share their rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Placement {
     key_space: KeySpace,
@@ -82,7 +83,8 @@ impl Ruled {
         database: Option<u32>,
         key: &[u8],
     ) -> SlotId {
-        let [slot, next] = [&self.current, next].map(|it| it.slot_of(key_space, database, key));
+        let [slot, next] =
+            [&self.current, next].map(|matcher| matcher.slot_of(key_space, database, key));
         if servers.get(slot.index()) == servers.get(next.index()) { slot } else { SlotId::UNPLACED }
     }
 }
@@ -95,14 +97,16 @@ impl Placement {
         Self { key_space, ruled: (!rules.is_empty()).then(ruled) }
     }
 
-    /// The same with pending rules, if there are any. `servers` has a number for the server of each slot.
+    /// Like [`Self::new`], but also with the pending rules of `set`, if there are any. `servers` has
+    /// a number for the server of each slot.
     pub(crate) fn pending(
         key_space: KeySpace,
         set: &RuleSet,
         servers: impl FnOnce() -> Vec<usize>,
     ) -> Self {
         let Some(next) = &set.next else { return Self::new(key_space, &set.rules) };
-        let (current, next) = (Matcher::new(&set.rules), Some((Matcher::new(next), servers())));
+        let current = Matcher::new(&set.rules);
+        let next = Some((Matcher::new(next), servers()));
         Self { key_space, ruled: Some(Arc::new(Ruled { current, next })) }
     }
 
@@ -246,7 +250,8 @@ impl<'p> KeySlots<'p> {
         self.trace(key, |_, _| ())
     }
 
-    /// The same. `visit` gets each rule that applies, with the bytes that it has matched.
+    /// Like [`Self::hashed`], but calls `visit` with each rule that applies and the bytes that it has
+    /// matched.
     fn trace(self, key: &'p [u8], visit: impl FnMut(&'p PlacementRule, &[u8])) -> Cow<'p, [u8]> {
         match self.ruled {
             None => hashed_without_rules(key).into(),
@@ -257,7 +262,7 @@ impl<'p> KeySlots<'p> {
     /// Whether no rule overrides the hash tag of a key.
     fn keeps_tag(self, key: &'p [u8]) -> bool {
         self.ruled
-            .and_then(|it| it.current.find(Some(self.database), key))
+            .and_then(|ruled| ruled.current.find(Some(self.database), key))
             .is_none_or(|(rule, _)| rule.is_exception())
     }
 
@@ -304,7 +309,7 @@ impl<'p> KeySlots<'p> {
         Some(if self.ruled?.next.is_some() { SlotId::UNPLACED } else { slot })
     }
 
-    /// The same for another database.
+    /// This placement for the keys of another database.
     #[must_use]
     pub fn in_database(self, database: u32) -> Self {
         Self { database, ..self }

@@ -150,7 +150,7 @@ pub enum MoveForm {
     Locked,
     /// The target, migrating from the source.
     Migrating,
-    /// The same as [`MoveForm::Migrating`] before the rollback.
+    /// The assignment that [`MoveForm::Migrating`] had before the rollback.
     BeforeRollback,
     /// The target.
     Target,

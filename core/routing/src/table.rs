@@ -173,7 +173,7 @@ impl SlotTable {
     pub fn placement(&self) -> Placement {
         Placement::pending(self.key_space, &self.rules, || {
             let first_with = |slot: &SlotAssignment| {
-                self.entries.iter().position(|it| it.primary == slot.primary)
+                self.entries.iter().position(|other| other.primary == slot.primary)
             };
             self.entries.iter().map(|slot| first_with(slot).unwrap_or_default()).collect()
         })
@@ -190,7 +190,7 @@ impl SlotTable {
         let only = self.entries.first()?.primary.as_ref();
         let is_there =
             |slot: &SlotAssignment| !slot.is_migrating() && slot.primary.as_ref() == only;
-        only.filter(|_| self.entries.iter().all(is_there))
+        if self.entries.iter().all(is_there) { only } else { None }
     }
 
     /// Changes the assignments of some slots and sets a newer epoch.

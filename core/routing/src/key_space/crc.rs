@@ -60,7 +60,8 @@ const fn tables(width: Width) -> Tables {
     let mut tables = [[0; 256]; 8];
     let mut index: u16 = 0;
     while index < 8 * 256 {
-        let (table, byte) = ((index / 256) as usize, index % 256);
+        let table = (index / 256) as usize;
+        let byte = index % 256;
         tables[table][byte as usize] = if table == 0 {
             of_byte(width, byte)
         } else {
@@ -74,7 +75,8 @@ const fn tables(width: Width) -> Tables {
 
 /// The CRC of one byte, computed bit by bit.
 const fn of_byte(width: Width, byte: u16) -> u32 {
-    let (mut crc16, mut crc32) = (byte << 8, byte as u32);
+    let mut crc16 = byte << 8;
+    let mut crc32 = byte as u32;
     let mut bit = 0;
     while bit < 8 {
         crc16 = (crc16 << 1) ^ (0x1021 * (crc16 >> 15));

@@ -53,7 +53,7 @@ impl PlacementRule {
             self.matches(self.database().unwrap_or(0), &[prefix, NEW_WORDS[0]].concat());
         if let Some(Join { spread, .. }) = self.join.as_deref_mut()
             && is_matched
-            && !spread.iter().any(|it| prefix.starts_with(it))
+            && !spread.iter().any(|known| prefix.starts_with(known))
         {
             spread.push(prefix.to_vec());
         }
@@ -66,8 +66,8 @@ impl PlacementRule {
         database: Option<u32>,
         bytes: &'k [u8],
     ) -> Option<Cow<'k, [u8]>> {
-        let (Join { before_part, spread }, part) =
-            (self.join.as_deref()?, self.tag_of(database, bytes, 0)?);
+        let Join { before_part, spread } = self.join.as_deref()?;
+        let part = self.tag_of(database, bytes, 0)?;
         if spread.iter().any(|prefix| bytes.starts_with(prefix)) {
             return None;
         }

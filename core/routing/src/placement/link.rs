@@ -24,7 +24,7 @@ pub enum UseKind {
     Declared,
     /// A command or a transaction needs both at once.
     Atomic,
-    /// They are in a transaction that can run as one per server.
+    /// The keys are in a transaction that can run as one per server.
     Splittable,
 }
 
@@ -77,9 +77,10 @@ impl<'k> KeyPair<'k> {
 pub(super) struct Bond {
     /// Their varying parts are equal.
     pub(super) is_same: bool,
-    /// They are equal from the beginning of these parts to the first of each of these separators, or to their end.
+    /// The keys are equal from the beginning of their varying parts to the first of each of these
+    /// separators, or to their end.
     pub(super) until: Separators,
-    /// They hash the same bytes without rules, as `order:1` and `lock:{order:1}` do.
+    /// The keys hash the same bytes without rules, as `order:1` and `lock:{order:1}` do.
     pub(super) has_hash_tag: bool,
 }
 
@@ -92,7 +93,8 @@ impl Bond {
         }
     }
 
-    /// That of two keys with these shapes, with the given `has_hash_tag`. `None` if they have other shapes.
+    /// The bond of two keys with these shapes, with the given `has_hash_tag`. `None` if they have
+    /// other shapes.
     #[inline]
     fn of(
         [one, other]: &[KeyShape; 2],
@@ -104,25 +106,26 @@ impl Bond {
         if one.middle.is_none() || other.middle.is_none() {
             return Some(Self { is_same: false, until: Separators(0), has_hash_tag });
         }
-        let (first, second) = (halves(first, one.head.len()).1, halves(second, other.head.len()).1);
-        let (len, longer) =
-            (common_len(first, second), if first.len() > second.len() { first } else { second });
-        let until = match len == longer.len() {
-            true => Separators::ALL,
-            false => Separators::of(
-                halves(longer, len + usize::from(len == first.len().min(second.len()))).0,
-            ),
+        let first = halves(first, one.head.len()).1;
+        let second = halves(second, other.head.len()).1;
+        let len = common_len(first, second);
+        let longer = if first.len() > second.len() { first } else { second };
+        let until = if len == longer.len() {
+            Separators::ALL
+        } else {
+            let is_shorter_a_prefix = len == first.len().min(second.len());
+            Separators::of(halves(longer, len + usize::from(is_shorter_a_prefix)).0)
         };
         Some(Self { is_same, until, has_hash_tag })
     }
 }
 
-/// See the module.
+/// Two keys that requests need in one slot, or many such pairs with the same shapes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyLink {
     /// How the keys are used.
     pub kind: UseKind,
-    /// That of the first pair: see [`KeyPair::command`].
+    /// The command of the first pair: see [`KeyPair::command`].
     pub command: String,
     /// One of the pairs. Long keys are shortened.
     pub example: [Vec<u8>; 2],
@@ -134,7 +137,8 @@ pub struct KeyLink {
 
 impl KeyLink {
     pub(super) fn new(pair: &KeyPair<'_>) -> Self {
-        let ([first, second], [one, other]) = (pair.keys, pair.databases);
+        let [first, second] = pair.keys;
+        let [one, other] = pair.databases;
         let shapes =
             [KeyShape::of(one, first, false), KeyShape::of(other, second, pair.is_pattern)];
         let has_hash_tag = pair.is_together();
@@ -228,10 +232,11 @@ impl KeyLink {
 
     /// Pairs that stand for all of them under these rules.
     fn pairs(&self, rules: &[&PlacementRule]) -> Vec<[Vec<u8>; 2]> {
-        let ([one, other], [word, other_word]) = (&self.shapes, NEW_WORDS);
+        let [one, other] = &self.shapes;
+        let [word, other_word] = NEW_WORDS;
         let values = |shape: &KeyShape, word| shape.values(word, rules.iter().copied());
         let key = |shape: &KeyShape, value: &[u8], word| {
-            shape.key(&shape.middle.map(|it| it.complete(value, word)).unwrap_or_default())
+            shape.key(&shape.middle.map(|middle| middle.complete(value, word)).unwrap_or_default())
         };
         let common = || values(one, word).into_iter().chain(values(other, word));
         if self.bond.is_same {
@@ -254,20 +259,21 @@ impl KeyLink {
         for value in common() {
             let (id, rest) =
                 halves(&value, value.iter().position(|byte| *byte == end).unwrap_or(value.len()));
-            let fits = |byte: &u8| !is_separator(*byte) || middles().all(|it| it.some.has(*byte));
+            let fits =
+                |byte: &u8| !is_separator(*byte) || middles().all(|middle| middle.some.has(*byte));
             let id = middles()
-                .filter(|it| !it.all.has(end))
-                .fold(Vec::from_iter(id.iter().copied().filter(fits)), |id, it| {
-                    it.complete(&id, word)
+                .filter(|middle| !middle.all.has(end))
+                .fold(Vec::from_iter(id.iter().copied().filter(fits)), |id, middle| {
+                    middle.complete(&id, word)
                 });
             let keys = |shape: &KeyShape, word: &'static [u8]| {
                 let ends = [Vec::new(), [&[end][..], word].concat(), rest.to_vec()].into_iter();
                 let ends = ends.filter(|more| {
-                    shape.middle.is_some_and(|it| {
+                    shape.middle.is_some_and(|middle| {
                         if more.is_empty() {
-                            !it.all.has(end)
+                            !middle.all.has(end)
                         } else {
-                            it.some.has_all(Separators::of(more))
+                            middle.some.has_all(Separators::of(more))
                         }
                     })
                 });
@@ -330,7 +336,7 @@ impl KeyLink {
             KeyShape {
                 database: shape.database,
                 head: head.to_vec(),
-                middle: shape.middle.filter(|_| !rest.is_empty()),
+                middle: if rest.is_empty() { None } else { shape.middle },
                 tail: halves(rest, word.len()).1.to_vec(),
             }
         });

@@ -24,7 +24,7 @@ const ENDS_MAX: usize = 4;
 /// The lengths of the head and the tail of a shape.
 type Ends = (usize, usize);
 
-/// See the module.
+/// Records all pairs of keys that are used together, in a bounded space.
 #[derive(Clone, Debug, Default)]
 pub struct KeyLinks {
     exact: Vec<KeyLink>,
@@ -160,7 +160,7 @@ fn wider_ends(shapes: &BTreeSet<&KeyShape>, is_careful: bool) -> BTreeMap<KeySha
     let most = words.values().map(BTreeSet::len).max().unwrap_or(0);
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (shape, (head, rest)) in cuts().filter(|(shape, (head, _))| {
-        words.get(&(shape.database, *head)).is_some_and(|it| it.len() * 2 > most)
+        words.get(&(shape.database, *head)).is_some_and(|following| following.len() * 2 > most)
     }) {
         let end = if shape.middle.is_some() { &shape.tail[..] } else { halves(rest, 1).1 };
         let tails = (0..=end.len())
@@ -175,13 +175,13 @@ fn wider_ends(shapes: &BTreeSet<&KeyShape>, is_careful: bool) -> BTreeMap<KeySha
                 shape.database,
                 head,
                 tail,
-                middle.map_or(Separators(0), |it| it.some),
+                middle.map_or(Separators(0), |middle| middle.some),
             );
             groups.entry(group).or_default().push((shape, next_piece(rest)));
         }
     }
-    let (mut found, least) =
-        (BTreeMap::new(), if is_careful { (most / 8).clamp(2, 16) } else { 2 });
+    let mut found = BTreeMap::new();
+    let least = if is_careful { (most / 8).clamp(2, 16) } else { 2 };
     for ((Reverse(ends), ..), mut members) in groups {
         members.retain(|(shape, _)| !found.contains_key(*shape));
         if BTreeSet::from_iter(members.iter().map(|(_, word)| word)).len() >= least {
@@ -206,10 +206,11 @@ pub(super) fn widen(link: &mut KeyLink, [first, second]: [Option<Ends>; 2]) {
             let start =
                 starts(&shape.head).find(is_id).filter(|at| own.is_none_or(|own| *at < own.0))?;
             let id = halves(rest, rest.len().saturating_sub(tail)).0;
-            let after = halves(&shape.head, start)
-                .1
-                .strip_prefix(id)
-                .filter(|_| shape.middle.is_none() && other.middle.is_none());
+            let after = if shape.middle.is_none() && other.middle.is_none() {
+                halves(&shape.head, start).1.strip_prefix(id)
+            } else {
+                None
+            };
             Some((
                 start,
                 own.map(|own| own.1).or(after.map(<[u8]>::len)).unwrap_or(shape.tail.len()),
@@ -218,7 +219,8 @@ pub(super) fn widen(link: &mut KeyLink, [first, second]: [Option<Ends>; 2]) {
         following.or(own).map_or_else(|| shape.clone(), |ends| shape.widened(ends))
     };
     if first.or(second).is_some() {
-        let (one, other) = ((&link.shapes[0], first), (&link.shapes[1], second));
+        let one = (&link.shapes[0], first);
+        let other = (&link.shapes[1], second);
         link.widen([widened(one, other), widened(other, one)]);
     }
 }

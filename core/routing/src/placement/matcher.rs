@@ -8,7 +8,7 @@ use super::{PlacementRule, RULES_MAX};
 use crate::key_space::contains;
 use crate::{KeySpace, SlotId};
 
-/// See the module.
+/// The placement rules, indexed to find the first rule and the joins for a key quickly.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Matcher {
     first: Index,
@@ -123,7 +123,8 @@ impl Matcher {
         let found = self.find(database, key).inspect(|(rule, _)| visit(rule, key));
         let mut bytes = Cow::Borrowed(hashed_without_rules(found.map_or(key, |(_, tag)| tag)));
         let Some(joins) = &self.joins else { return bytes };
-        let (mut head, mut later) = (head_of(&bytes), u64::MAX);
+        let mut head = head_of(&bytes);
+        let mut later = u64::MAX;
         while let index = (joins.candidates(head) & later).trailing_zeros()
             && let Some(Entry { rule, head: wanted, mask, .. }) = joins.entries.get(index as usize)
         {
@@ -131,7 +132,9 @@ impl Matcher {
             let joined = match &bytes {
                 _ if head & mask != *wanted => None,
                 Cow::Borrowed(bytes) => rule.joined(database, bytes),
-                Cow::Owned(bytes) => rule.joined(database, bytes).map(|it| it.into_owned().into()),
+                Cow::Owned(bytes) => {
+                    rule.joined(database, bytes).map(|joined| joined.into_owned().into())
+                }
             };
             if let Some(joined) = joined {
                 visit(rule, &bytes);

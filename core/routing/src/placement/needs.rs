@@ -38,7 +38,7 @@ pub(super) struct ScriptNeeds {
 
 /// What the calls at one place of a script need.
 enum Need {
-    /// They are taken to be written for Redis Cluster.
+    /// The calls are taken to be written for Redis Cluster.
     Nothing,
     Preset(&'static Preset),
     /// These keys stand for all of them.
@@ -281,7 +281,7 @@ impl ScriptNeeds {
         }
     }
 
-    /// They share one line, because a verdict only has room for some.
+    /// All these scripts share one line, because a verdict only has room for some.
     fn assume_vouches<'n>(&mut self, scripts: impl Iterator<Item = &'n String>) {
         let names: Vec<&str> = scripts.map(String::as_str).collect();
         if !names.is_empty() {
@@ -346,11 +346,11 @@ fn keys_of_namespaces(
     });
     let all = Vec::from_iter(named.chain([own]));
     let taken = placement.rules().filter(|rule| {
-        !rule.is_exception() && all.iter().any(|it| rule.beginning().starts_with(it))
+        !rule.is_exception() && all.iter().any(|prefix| rule.beginning().starts_with(prefix))
     });
     Some(
         all.iter()
-            .map(|it| any_key(it))
+            .map(|prefix| any_key(prefix))
             .chain(taken.map(|rule| rule.example(NEW_WORDS[0])))
             .collect(),
     )

@@ -16,7 +16,8 @@ pub struct Preset {
     signs: &'static str,
     /// Patterns of the first keys of its scripts that use undeclared keys. A script with another key is not its own (INVARIANT J-3).
     script_keys: &'static str,
-    /// Those scripts get whole keys as arguments. Otherwise a script that does so is not its own.
+    /// Whether its scripts get whole keys as arguments. If not, a script that gets them is not its
+    /// own.
     pub(super) passes_keys_as_arguments: bool,
 }
 
@@ -50,8 +51,8 @@ pub static PRESETS: [Preset; 7] = [
     Preset {
         name: "sidekiq",
         title: "Sidekiq",
-        rules: "queue:*=sidekiq queues=sidekiq schedule=sidekiq retry=sidekiq dead=sidekiq stat:*=sidekiq \
-                processes=sidekiq",
+        rules: "queue:*=sidekiq queues=sidekiq schedule=sidekiq retry=sidekiq dead=sidekiq \
+                stat:*=sidekiq processes=sidekiq",
         signs: "stat:processed queue:default",
         script_keys: "",
         passes_keys_as_arguments: false,
@@ -90,8 +91,8 @@ impl Preset {
     /// The text lists all names.
     pub fn named(name: &str) -> Result<&'static Self, RuleError> {
         PRESETS.iter().find(|preset| preset.name.eq_ignore_ascii_case(name)).ok_or_else(|| {
-            let (name, names) =
-                (name.escape_debug(), PRESETS.each_ref().map(|it| it.name).join(", "));
+            let name = name.escape_debug();
+            let names = PRESETS.each_ref().map(|preset| preset.name).join(", ");
             RuleError::new(format!("there is no preset `{name}`, only {names}"))
         })
     }
@@ -101,7 +102,7 @@ impl Preset {
         parsed(self.rules)
     }
 
-    /// The same as joins. A rule for one key that keeps its name needs none.
+    /// The rules of this preset as joins. A rule for one key that keeps its name needs no join.
     pub(super) fn joins(&self) -> impl Iterator<Item = PlacementRule> {
         let rules = self.rules().filter(|rule| rule.fixed_tag() != Some(&rule.example(b"*")));
         rules.map(|rule| rule.clone().into_join(rule.beginning()))

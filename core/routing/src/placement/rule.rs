@@ -50,7 +50,8 @@ enum Tag {
     Own,
 }
 
-/// See the module.
+/// Says which bytes are hashed for the keys that match a pattern. Its text is
+/// `[!]PATTERN[@DATABASE][=TAG]`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct PlacementRule {
@@ -90,7 +91,7 @@ impl PlacementRule {
         }
     }
 
-    /// The same for a key that matches up to `position`, where the first star begins.
+    /// The tag of a key that is known to match up to `position`, where the first star begins.
     #[inline(never)]
     fn tag_after<'k>(
         &'k self,
@@ -103,10 +104,13 @@ impl PlacementRule {
         let mut part = from.1..to.1;
         for (index, literal) in (1..).zip(others) {
             let rest = key.get(position..)?;
-            position += match index == others.len() {
-                true if literal.is_empty() => rest.len(),
-                true => rest.strip_suffix(&literal[..])?.len(),
-                false => find(rest, literal)?,
+            let is_last = index == others.len();
+            position += if !is_last {
+                find(rest, literal)?
+            } else if literal.is_empty() {
+                rest.len()
+            } else {
+                rest.strip_suffix(&literal[..])?.len()
             };
             part.start = if index == from.0 { position + from.1 } else { part.start };
             part.end = if index == to.0 { position + to.1 } else { part.end };
@@ -129,17 +133,18 @@ impl PlacementRule {
     /// What all its keys begin with. If that is nothing, a byte that they all contain.
     pub(super) fn required_bytes(&self) -> (&[u8], Option<u8>) {
         let beginning = self.beginning();
-        let later = self.literals.iter().flatten().next().filter(|_| beginning.is_empty());
-        (beginning, later.copied())
+        if !beginning.is_empty() {
+            return (beginning, None);
+        }
+        (beginning, self.literals.iter().flatten().next().copied())
     }
 
     /// Whether a key with this beginning can match.
     pub(super) fn may_match_after(&self, database: u32, beginning: &[u8]) -> bool {
         self.database.is_none_or(|own| own == database)
-            && self
-                .literals
-                .first()
-                .is_some_and(|it| beginning.starts_with(it) || it.starts_with(beginning))
+            && self.literals.first().is_some_and(|literal| {
+                beginning.starts_with(literal) || literal.starts_with(beginning)
+            })
     }
 
     /// Whether all keys with this beginning match, and have the same tag unless it is their own.
@@ -175,7 +180,7 @@ impl PlacementRule {
         Self::exception(literals).with_tag(&literals.concat())
     }
 
-    /// They have the part of the first star as their tag.
+    /// A rule whose keys have the part of the first star as their tag.
     pub(super) fn by_id(literals: &[&[u8]]) -> Self {
         let rule = Self::exception(literals);
         Self { tag: Tag::Part((0, rule.beginning().len()), (1, 0)), ..rule }
@@ -183,7 +188,7 @@ impl PlacementRule {
 
     pub(super) fn exception(literals: &[&[u8]]) -> Self {
         Self {
-            literals: literals.iter().map(|it| it.to_vec()).collect(),
+            literals: literals.iter().map(|literal| literal.to_vec()).collect(),
             database: None,
             tag: Tag::Own,
             join: None,
@@ -209,7 +214,8 @@ impl PlacementRule {
     /// Whether it matches all keys of another rule. Only a star matches a byte that its pattern lacks.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
-        let foreign = (0..=u8::MAX).find(|byte| !self.literals.iter().any(|it| it.contains(byte)));
+        let foreign =
+            (0..=u8::MAX).find(|byte| !self.literals.iter().any(|literal| literal.contains(byte)));
         foreign
             .is_some_and(|byte| self.tag_of(other.database, &other.example(&[byte]), 0).is_some())
     }
@@ -265,8 +271,10 @@ pub fn unescaped(text: &str) -> Result<Vec<u8>, RuleError> {
 
 /// The bytes of a text, each with whether it is meant literally.
 fn tokens(text: &str) -> Result<Vec<(u8, bool)>, &'static str> {
-    let (mut tokens, mut rest) = (Vec::new(), text.as_bytes());
-    let digit = |byte: &u8| char::from(*byte).to_digit(16).and_then(|it| u8::try_from(it).ok());
+    let mut tokens = Vec::new();
+    let mut rest = text.as_bytes();
+    let digit =
+        |byte: &u8| char::from(*byte).to_digit(16).and_then(|value| u8::try_from(value).ok());
     loop {
         let (token, later) = match rest {
             [] => return Ok(tokens),
@@ -310,7 +318,9 @@ fn parse(text: &str) -> Result<PlacementRule, &'static str> {
     let number = |digits: Vec<u8>| String::from_utf8(digits).ok()?.parse().ok();
     let wrong = "after `@`, write the number of a database, or write `\\@` for this character";
     let database = database.map(|digits| number(digits).ok_or(wrong)).transpose()?;
-    let (mut literals, mut literal, mut marks) = (Vec::new(), Vec::new(), Vec::new());
+    let mut literals = Vec::new();
+    let mut literal = Vec::new();
+    let mut marks = Vec::new();
     for token in pattern {
         match token {
             (b'*', false) => literals.push(std::mem::take(&mut literal)),
@@ -322,10 +332,8 @@ fn parse(text: &str) -> Result<PlacementRule, &'static str> {
     let mut rule = PlacementRule { literals, database, tag: Tag::Own, join: None };
     let mut tag = tag;
     if rest.is_some() {
-        rule.join = Some(Box::new(Join {
-            before_part: tag.take_if(|_| !marks.is_empty()).unwrap_or_default(),
-            spread,
-        }));
+        let before_part = if marks.is_empty() { None } else { tag.take() };
+        rule.join = Some(Box::new(Join { before_part: before_part.unwrap_or_default(), spread }));
     }
     rule.tag = match (exception, tag, &marks[..]) {
         _ if pattern.is_empty() => return Err("it has no pattern; `*` matches all keys"),
@@ -335,7 +343,8 @@ fn parse(text: &str) -> Result<PlacementRule, &'static str> {
         (None, None, [(b'{', from), (b'}', to)]) if from != to => Tag::Part(*from, *to),
         _ => {
             return Err(
-                "use only one of `!`, `=TAG` and a part in braces; write `\\{` for a brace in a key",
+                "use only one of `!`, `=TAG` and a part in braces; write `\\{` for a brace in a \
+                 key",
             );
         }
     };
@@ -377,7 +386,7 @@ impl fmt::Display for PlacementRule {
             write!(f, "@{database}")?;
         }
         let before_part =
-            self.join.as_ref().map(|it| &it.before_part[..]).filter(|it| !it.is_empty());
+            self.join.as_ref().map(|join| &join.before_part[..]).filter(|bytes| !bytes.is_empty());
         if let Some(tag) = self.fixed_tag().filter(|tag| *tag != self.default_tag()).or(before_part)
         {
             write!(f, "={}", escaped(tag))?;

@@ -22,9 +22,9 @@ pub const TEXT_BYTES_MAX: usize = 4096;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "UncheckedRules")]
 pub struct RuleSet {
-    /// Those in effect, in order.
+    /// The rules in effect, in order.
     pub rules: Vec<PlacementRule>,
-    /// Those that are pending.
+    /// The rules that are pending.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<Vec<PlacementRule>>,
     /// Set if keys may have moved for the pending rules: how long their requests wait before they fail, in milliseconds.
@@ -129,7 +129,7 @@ impl RuleEdit {
     /// Checks the number of its rules, because each is compared with all others.
     ///
     /// # Errors
-    /// They are too many.
+    /// There are too many rules.
     pub fn check_count(&self) -> Result<(), RuleError> {
         let replaced = self.replace.as_ref().map_or(0, |all| all.old.len() + all.new.len());
         if self.add.len() + self.remove.len() + replaced > EDITED_RULES_MAX {
@@ -174,7 +174,8 @@ impl RuleEdit {
                 };
                 if let Some(earlier) = new.iter().take(place).find(hides) {
                     return Err(RuleError::new(format!(
-                        "`{rule}` would never match, because `{earlier}` comes first: add it with `--before '{earlier}'`"
+                        "`{rule}` would never match, because `{earlier}` comes first: add it \
+                         with `--before '{earlier}'`"
                     )));
                 }
                 new.insert(place, rule.clone());

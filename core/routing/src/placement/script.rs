@@ -33,11 +33,11 @@ pub enum ScriptReach {
     Unknown,
     /// Only the declared ones.
     Declared,
-    /// Also those that begin with its first key, or with one of its texts.
+    /// The declared keys, and those that begin with its first key or with one of its texts.
     Prefixes(Vec<KeyText>),
     /// Any of its database, because data or arguments can supply a whole name.
     Database(Vec<KeyText>),
-    /// Also those of other databases.
+    /// Any key of any database.
     Server(Vec<KeyText>),
 }
 
@@ -142,13 +142,13 @@ pub struct ScriptPlace {
 pub struct DeclaredKeys<'k> {
     database: u32,
     first: &'k [u8],
-    /// They hash the same bytes, at least one through a hash tag (INVARIANT J-3).
+    /// The keys hash the same bytes, at least one through a hash tag (INVARIANT J-3).
     is_for_cluster: bool,
     passes_tag: bool,
 }
 
 impl<'k> DeclaredKeys<'k> {
-    /// Those of a call in a database.
+    /// The declared keys of a call in a database.
     pub fn new(database: u32, mut keys: impl Iterator<Item = &'k [u8]>) -> Self {
         let first = keys.next().unwrap_or_default();
         let tag = hashed_without_rules(first);
@@ -182,7 +182,7 @@ impl ScriptPlace {
         }
     }
 
-    /// Those of a call for which it stands.
+    /// The declared keys of a call for which this place stands.
     pub(super) fn keys(&self) -> DeclaredKeys<'_> {
         let Self { database, ref key, is_for_cluster, passes_tag } = *self;
         DeclaredKeys { database, first: key, is_for_cluster, passes_tag }
@@ -193,7 +193,8 @@ impl ScriptPlace {
     pub fn covers(&self, call: DeclaredKeys<'_>) -> bool {
         let is_alike = || {
             let has_tag = |key| hashed_without_rules(key).len() < key.len();
-            namespace_of(&self.key).map_or(self.key == call.first, |it| call.first.starts_with(it))
+            namespace_of(&self.key)
+                .map_or(self.key == call.first, |namespace| call.first.starts_with(namespace))
                 && has_tag(&self.key) >= has_tag(call.first)
         };
         self.database == ALL_DATABASES
@@ -258,8 +259,11 @@ impl ScriptUse {
         }
         let call = self.call_with(keys);
         let DeclaredKeys { mut database, first, mut is_for_cluster, passes_tag } = call;
-        let others =
-            self.places.iter().filter(|it| it.database == database && !it.is_for_cluster).count();
+        let others = self
+            .places
+            .iter()
+            .filter(|place| place.database == database && !place.is_for_cluster)
+            .count();
         let mut key = if others < NAMESPACES_MAX || is_for_cluster {
             halves(first, KEY_BYTES_MAX).0
         } else {
@@ -273,8 +277,9 @@ impl ScriptUse {
 
     /// Records the arguments of a call. One with a hash tag could take a key out of its namespace.
     pub fn note_values<'v>(&mut self, mut values: impl Iterator<Item = &'v [u8]>) {
-        let has_tag =
-            |it: &[u8]| it.len() <= VALUE_BYTES_MAX && hashed_without_rules(it).len() < it.len();
+        let has_tag = |value: &[u8]| {
+            value.len() <= VALUE_BYTES_MAX && hashed_without_rules(value).len() < value.len()
+        };
         if self.reach.appends_values() && values.any(has_tag) {
             self.reach = ScriptReach::Database(self.reach.texts().to_vec());
             self.has_tagged_values = true;

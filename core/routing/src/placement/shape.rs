@@ -61,7 +61,7 @@ pub(super) fn namespace_of(key: &[u8]) -> Option<&[u8]> {
 /// Whether a beginning of keys has a number after its namespace, which is probably an id unless it is a version.
 pub(super) fn has_id(beginning: &[u8]) -> bool {
     let is_id = |word: &[u8]| has_digit(word) && !matches!(word, [b'v', b'0'..=b'9']);
-    let rest = namespace_of(beginning).map(|it| halves(beginning, it.len()).1);
+    let rest = namespace_of(beginning).map(|namespace| halves(beginning, namespace.len()).1);
     rest.is_some_and(|rest| rest.split(|byte| is_separator(*byte)).any(is_id))
 }
 
@@ -69,7 +69,7 @@ pub(super) fn has_id(beginning: &[u8]) -> bool {
 pub fn prefixes_of(key: &[u8], known: usize) -> impl Iterator<Item = &[u8]> {
     let known = known.max(root_of(key));
     let ends = starts(key).filter(move |at| *at > known && *at < key.len());
-    ends.take(PREFIX_WORDS).map(|at| halves(key, at).0).filter(|it| !has_id(it))
+    ends.take(PREFIX_WORDS).map(|at| halves(key, at).0).filter(|prefix| !has_id(prefix))
 }
 
 /// A set of separators.
@@ -118,7 +118,7 @@ impl From<Separators> for String {
 pub(super) struct Middle {
     /// The separators that some have.
     pub(super) some: Separators,
-    /// Those that all have.
+    /// The separators that all have.
     pub(super) all: Separators,
 }
 
@@ -132,7 +132,7 @@ impl Middle {
     }
 }
 
-/// See the module.
+/// One key, or all keys that have the same head and tail and differ only in the middle.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(super) struct KeyShape {
     pub(super) database: u32,
@@ -166,13 +166,13 @@ impl KeyShape {
         [&self.head[..], self.middle.map_or(&[][..], |_| middle), &self.tail].concat()
     }
 
-    /// The same shape with shorter ends.
+    /// This shape with a shorter head and tail, of these lengths.
     pub(super) fn widened(&self, (head, tail): (usize, usize)) -> Self {
         let known = self.key(b"");
         let (head, rest) = halves(&known, head);
         let (dropped, tail) = halves(rest, rest.len().saturating_sub(tail));
-        let (dropped, old) =
-            (Separators::of(dropped).0, self.middle.map_or((0, 0), |it| (it.some.0, it.all.0)));
+        let dropped = Separators::of(dropped).0;
+        let old = self.middle.map_or((0, 0), |middle| (middle.some.0, middle.all.0));
         let middle =
             Some(Middle { some: Separators(old.0 | dropped), all: Separators(old.1 | dropped) });
         Self { database: self.database, head: head.to_vec(), middle, tail: tail.to_vec() }
@@ -188,7 +188,8 @@ impl KeyShape {
         let mut values =
             vec![word.to_vec(), Middle { all: middle.some, ..middle }.complete(word, word)];
         for rule in rules {
-            let (beginning, key) = (rule.beginning(), rule.example(word));
+            let beginning = rule.beginning();
+            let key = rule.example(word);
             // A join sees the hash tag.
             let head = self
                 .head

@@ -100,7 +100,7 @@ struct Search<'s> {
     usage: &'s KeyUsage,
     stored: &'s [StoredKey],
     splits: bool,
-    /// Those that the rules must keep together.
+    /// The links that the rules must keep together.
     links: Vec<KeyLink>,
     /// Why scripts need their links.
     reasons: BTreeMap<String, String>,
@@ -195,7 +195,8 @@ impl<'s> Search<'s> {
 
     fn add_presets(&mut self) {
         for preset in self.usage.frameworks() {
-            let (placement, rules) = (placed(&self.rules), Vec::from_iter(preset.rules()));
+            let placement = placed(&self.rules);
+            let rules = Vec::from_iter(preset.rules());
             let is_own = |link: &&KeyLink| {
                 link.example.iter().any(|key| rules.iter().any(|rule| rule.matches(0, key)))
             };
@@ -239,7 +240,7 @@ impl<'s> Search<'s> {
             };
             let example = rule.example(NEW_WORDS[0]);
             let hashed = |rules: &[PlacementRule]| {
-                let narrow = Vec::from_iter(rules.iter().filter(|it| it.width() == 0).cloned());
+                let narrow = Vec::from_iter(rules.iter().filter(|rule| rule.width() == 0).cloned());
                 placed(&narrow).of(0_u32).hashed(&example).into_owned()
             };
             let is_zone = rule.fixed_tag().is_some() && self.framework_of(rule).is_none();
@@ -253,9 +254,12 @@ impl<'s> Search<'s> {
 
     /// The links that come apart without a rule, or else those to whose keys it applies.
     fn needs_of(&self, place: usize) -> Vec<RuleNeed> {
-        let (with, without) = (placed(&self.rules), placed(&without(&self.rules, place)));
+        let with = placed(&self.rules);
+        let without = placed(&without(&self.rules, place));
         let mut links = Vec::from_iter(self.links.iter().filter(|link| link.is_apart(&without)));
-        if let Some(rule) = self.rules.get(place).filter(|_| links.is_empty()) {
+        if links.is_empty()
+            && let Some(rule) = self.rules.get(place)
+        {
             links.extend(self.usage.links.iter().chain(&self.links).filter(|link| {
                 link.example.iter().any(|key| with.of(link.database()).applies(rule, key))
             }));

@@ -14,7 +14,7 @@ const SCRIPTS_MAX: usize = 4096;
 /// So many digits of a digest name a script.
 const DIGITS_MIN: usize = 8;
 
-/// See the module.
+/// What proxies have recorded about the keys that their clients use together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeyUsage {
@@ -57,9 +57,9 @@ impl Dismissal {
     fn names(&self, name: &str) -> bool {
         self.command.as_ref().is_none_or(|given| {
             let is_digest =
-                given.len() >= DIGITS_MIN && name.bytes().all(|it| it.is_ascii_hexdigit());
+                given.len() >= DIGITS_MIN && name.bytes().all(|byte| byte.is_ascii_hexdigit());
             name.get(..if is_digest { given.len() } else { name.len() })
-                .is_some_and(|it| it.eq_ignore_ascii_case(given))
+                .is_some_and(|beginning| beginning.eq_ignore_ascii_case(given))
         })
     }
 
@@ -85,7 +85,9 @@ impl Dismissal {
 impl KeyUsage {
     /// The records of several workers or processes. They have the time of the shortest one.
     pub fn joined(all: impl IntoIterator<Item = Self>) -> Self {
-        let (mut sum, mut links, mut seconds) = (Self::default(), KeyLinks::default(), None::<u64>);
+        let mut sum = Self::default();
+        let mut links = KeyLinks::default();
+        let mut seconds = None::<u64>;
         for one in all {
             seconds = Some(seconds.map_or(one.seconds, |least| least.min(one.seconds)));
             sum.has_requests |= one.has_requests;
@@ -120,19 +122,21 @@ impl KeyUsage {
     /// Adds records that may have counted the same requests.
     #[must_use]
     pub fn completed_by(self, other: &Self) -> Self {
-        let (seconds, mut uncounted) =
-            (self.seconds.max(other.seconds), Self { dropped: 0, ..other.clone() });
+        let seconds = self.seconds.max(other.seconds);
+        let mut uncounted = Self { dropped: 0, ..other.clone() };
         uncounted.links.iter_mut().for_each(|link| link.calls = 0);
         uncounted.scripts.values_mut().for_each(|script| script.calls = 0);
         let mut all = Self::joined([uncounted, self]);
-        let counts =
-            BTreeMap::from_iter(other.links.iter().map(|it| ((it.kind, &it.shapes), it.calls)));
+        let counts = BTreeMap::from_iter(
+            other.links.iter().map(|link| ((link.kind, &link.shapes), link.calls)),
+        );
         for link in &mut all.links {
             link.calls =
                 link.calls.max(counts.get(&(link.kind, &link.shapes)).copied().unwrap_or(1));
         }
         for (name, script) in &mut all.scripts {
-            script.calls = script.calls.max(other.scripts.get(name).map_or(0, |it| it.calls));
+            script.calls =
+                script.calls.max(other.scripts.get(name).map_or(0, |theirs| theirs.calls));
         }
         Self { seconds, dropped: all.dropped.max(other.dropped), ..all }
     }
@@ -152,15 +156,16 @@ impl KeyUsage {
     #[must_use]
     pub fn fingerprint(&self) -> u64 {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        let links = self.links.iter().map(|it| hasher.hash_one((it.kind, &it.shapes, it.bond)));
-        let scripts = self.scripts.iter().map(|(name, it)| {
+        let links =
+            self.links.iter().map(|link| hasher.hash_one((link.kind, &link.shapes, link.bond)));
+        let scripts = self.scripts.iter().map(|(name, script)| {
             hasher.hash_one((
                 name,
-                it.is_observed,
-                it.has_strayed,
-                &it.reach,
-                &it.findings,
-                it.places.len(),
+                script.is_observed,
+                script.has_strayed,
+                &script.reach,
+                &script.findings,
+                script.places.len(),
             ))
         });
         let rest = hasher.hash_one((
@@ -184,10 +189,11 @@ impl KeyUsage {
             self.dropped = self.dropped.saturating_add(links.dropped);
         }
         while !fits(self) && self.links.len() + self.scripts.len() + self.harmless.len() > 0 {
-            let (before, mut keeps) =
-                (self.links.len() + self.scripts.len(), [false, true].into_iter().cycle());
+            let before = self.links.len() + self.scripts.len();
             self.links.truncate(self.links.len() / 2);
-            self.scripts.retain(|_, _| keeps.next() == Some(true));
+            // Keeps every second script.
+            let scripts = std::mem::take(&mut self.scripts);
+            self.scripts = scripts.into_iter().skip(1).step_by(2).collect();
             self.harmless.clear();
             self.dropped = self
                 .dropped
@@ -197,8 +203,11 @@ impl KeyUsage {
 
     /// Returns the number of the records that it has removed.
     pub fn dismiss(&mut self, dismissal: &Dismissal) -> usize {
-        let count = |it: &Self| {
-            it.links.len() + it.scripts.len() + it.unsolvable.len() + usize::from(it.dropped > 0)
+        let count = |usage: &Self| {
+            usage.links.len()
+                + usage.scripts.len()
+                + usage.unsolvable.len()
+                + usize::from(usage.dropped > 0)
         };
         let before = count(self);
         self.links.retain(|link| !dismissal.takes_link(link));

@@ -130,7 +130,8 @@ impl KeyLink {
     pub fn failure(&self, placement: &Placement) -> String {
         let keys = self.separated(placement).unwrap_or_else(|| self.example.clone());
         let [first, second] = keys.each_ref().map(|key| key.escape_ascii());
-        let (command, upper) = (&self.command, self.command.to_uppercase());
+        let command = &self.command;
+        let upper = self.command.to_uppercase();
         match self.kind {
             _ if self.is_search() => format!(
                 "{upper} would get an error, because an index needs all keys of database 0 in one \
@@ -140,14 +141,16 @@ impl KeyLink {
                 let declared =
                     if keys[0].is_empty() { "no key".to_owned() } else { format!("`{first}`") };
                 format!(
-                    "the script {command} declares {declared} and also uses `{second}`: it would read and write that key on the wrong server, without an error"
+                    "the script {command} declares {declared} and also uses `{second}`: it \
+                     would read and write that key on the wrong server, without an error"
                 )
             }
             UseKind::Splittable => format!(
                 "a transaction with `{first}` and `{second}` would get CROSSSLOT unless it is split"
             ),
             _ if command == "exec" => format!(
-                "a transaction with `{first}` and `{second}` would get CROSSSLOT, and is not safe to split"
+                "a transaction with `{first}` and `{second}` would get CROSSSLOT, and is not \
+                 safe to split"
             ),
             UseKind::Declared | UseKind::Atomic => format!(
                 "{upper} with `{first}` and `{second}` would get an error, such as CROSSSLOT"

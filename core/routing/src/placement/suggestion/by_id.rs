@@ -51,7 +51,7 @@ impl Family {
         let rules = |separator: Option<u8>| {
             let of_head = |head| {
                 separator
-                    .map(|it| by_id(&[head, &[it], b""]))
+                    .map(|separator| by_id(&[head, &[separator], b""]))
                     .into_iter()
                     .chain((head != first).then(|| by_id(&[head, b""])))
             };
@@ -69,13 +69,14 @@ impl Family {
                 by_tails.filter(|rules| rules.iter().all(|rule| rule.width() == 0)),
             );
         }
-        let separators = self.separators.iter().copied().filter(|_| self.separators.len() == 1);
+        let only_separator =
+            if self.separators.len() == 1 { self.separators.iter().next().copied() } else { None };
         let usual = self.ends.iter().find_map(|(head, _)| {
             head.last().copied().filter(|byte| self.separators.contains(byte))
         });
         [None]
             .into_iter()
-            .chain(usual.into_iter().chain(separators).take(1).map(Some))
+            .chain(usual.into_iter().chain(only_separator).take(1).map(Some))
             .map(rules)
             .chain(by_tails)
             .collect()
@@ -101,7 +102,7 @@ fn note_ids(families: &mut BTreeMap<Heads, Family>, place: usize, link: &KeyLink
             [&one.head, &other.head],
             [&one.tail, &other.tail],
             b"",
-            link.end_of_id().filter(|_| !link.bond.is_same),
+            if link.bond.is_same { None } else { link.end_of_id() },
         );
     }
     for (head, rest) in starts(&one.head).skip(1).map(|at| halves(&one.head, at)) {
@@ -112,12 +113,12 @@ fn note_ids(families: &mut BTreeMap<Heads, Family>, place: usize, link: &KeyLink
                 let is_end = |at: &usize| {
                     [rest, other_rest]
                         .iter()
-                        .all(|it| it.get(*at).is_none_or(|byte| is_separator(*byte)))
+                        .all(|rest| rest.get(*at).is_none_or(|byte| is_separator(*byte)))
                 };
                 let len = (0..=common_len(rest, other_rest)).rfind(is_end).unwrap_or(0);
                 note(
                     [head, other_head],
-                    [rest, other_rest].map(|it| halves(it, len).1),
+                    [rest, other_rest].map(|rest| halves(rest, len).1),
                     first_word(rest),
                     None,
                 );
@@ -151,18 +152,20 @@ impl Search<'_> {
                 let placement = placed(rules);
                 check_size(rules).is_ok() && !links().any(|link| link.is_apart(&placement))
             };
-            let forms = family.forms().into_iter().filter(|_| !works(&self.rules));
-            if let Some(rules) =
-                forms.map(|new| [self.rules.clone(), new].concat()).find(|rules| works(rules))
+            let forms = family.forms().into_iter();
+            if !works(&self.rules)
+                && let Some(rules) =
+                    forms.map(|new| [self.rules.clone(), new].concat()).find(|rules| works(rules))
             {
                 self.rules = rules;
             }
         }
     }
 
-    /// Those with the most ids first.
+    /// The families of keys, those with the most ids first.
     fn families(&self) -> Vec<Family> {
-        let (mut parts, placement) = (BTreeMap::new(), placed(&self.rules));
+        let mut parts = BTreeMap::new();
+        let placement = placed(&self.rules);
         let is_open =
             |link: &KeyLink| link.kind != UseKind::Undeclared && link.is_apart(&placement);
         for (place, link) in self.links.iter().enumerate().filter(|(_, link)| is_open(link)) {

@@ -69,16 +69,18 @@ impl Search<'_> {
 
     /// The widest prefixes that can be spread together.
     pub(super) fn spreadable(&self) -> Vec<(Vec<u8>, u64)> {
-        let (placement, mut all) = (placed(&self.rules), BTreeMap::<Vec<u8>, Crowd>::new());
+        let placement = placed(&self.rules);
+        let mut all = BTreeMap::<Vec<u8>, Crowd>::new();
         let is_open = Vec::from_iter(
             self.rules.iter().filter(|rule| rule.is_join() && self.framework_of(rule).is_none()),
         );
         for key in self.stored {
             let slot = placement.of(key.database).slot_of(&key.name);
             placement.of(key.database).trace(&key.name, |rule, bytes| {
-                for prefix in
-                    prefixes_of(bytes, rule.beginning().len()).filter(|_| is_open.contains(&rule))
-                {
+                if !is_open.contains(&rule) {
+                    return;
+                }
+                for prefix in prefixes_of(bytes, rule.beginning().len()) {
                     let Crowd { names, slots, weight } = all.entry(prefix.to_vec()).or_default();
                     names.insert(bytes.to_vec());
                     slots.insert(slot);
@@ -86,14 +88,15 @@ impl Search<'_> {
                 }
             });
         }
-        all.retain(|_, it| {
-            it.names.len()
-                >= KEYS_MIN.max(self.stored.len() / 100).max(KEYS_PER_SLOT_MIN * it.slots.len())
+        all.retain(|_, crowd| {
+            crowd.names.len()
+                >= KEYS_MIN.max(self.stored.len() / 100).max(KEYS_PER_SLOT_MIN * crowd.slots.len())
         });
         let mut candidates =
             Vec::from_iter(all.into_iter().map(|(prefix, crowd)| (prefix, crowd.weight)));
         candidates.sort_by_key(|(prefix, weight)| (Reverse(*weight), prefix.len()));
-        let (mut rules, mut offers) = (self.rules.clone(), Vec::new());
+        let mut rules = self.rules.clone();
+        let mut offers = Vec::new();
         for (prefix, weight) in candidates.into_iter().take(TRIES_MAX) {
             if offers.len() < OFFERS_MAX
                 && let Ok(spread) = self.check_spread(&rules, &prefix)

@@ -43,7 +43,7 @@ fn new_word_in(bytes: &[u8]) -> Option<usize> {
 /// The keys that a join takes together with one key.
 struct Zone {
     rule: PlacementRule,
-    /// They hash these bytes already.
+    /// The bytes that the keys of the zone hash already.
     tag: Option<Vec<u8>>,
     /// A rule gives them that tag.
     is_ruled: bool,
@@ -59,7 +59,7 @@ impl Zone {
         Self { rule, tag: None, is_ruled: false }
     }
 
-    /// That of the namespace, or else of the name, of the bytes that a key of a link hashes.
+    /// The zone of the namespace, or else of the name, of the bytes that a key of a link hashes.
     fn of(placement: &Placement, link: &KeyLink, database: u32, key: &[u8]) -> Option<Self> {
         let bytes = &*placement.of(database).hashed(key);
         let new_word = new_word_in(bytes);
@@ -106,10 +106,12 @@ impl Search<'_> {
         let rests = |[one, other]: &[KeyShape; 2]| {
             let len = common_len(&one.head, &other.head);
             (name_of(&one.head) == name_of(&other.head))
-                .then(|| [one, other].map(|it| halves(&it.head, len).1.to_vec()))
+                .then(|| [one, other].map(|shape| halves(&shape.head, len).1.to_vec()))
         };
         for link in self.links.iter().filter(|link| link.is_apart(&placement)) {
-            for shape in link.shapes.iter().filter(|it| new_word_in(name_of(&it.head)).is_none()) {
+            for shape in
+                link.shapes.iter().filter(|shape| new_word_in(name_of(&shape.head)).is_none())
+            {
                 let sum = calls.entry(name_of(&shape.head).to_vec()).or_default();
                 *sum = sum.saturating_add(link.calls);
             }
@@ -142,7 +144,8 @@ impl Search<'_> {
         };
         let ids = BTreeSet::from_iter(calls.iter().filter(is_id).map(|(word, _)| &word[..]));
         for link in self.links.iter_mut().filter(|link| link.is_apart(&placement)) {
-            let ([one, other], is_exact) = (&link.shapes, link.is_exact());
+            let [one, other] = &link.shapes;
+            let is_exact = link.is_exact();
             // What follows the part that both have is a name, unless it has a number.
             let common = halves(&one.head, common_len(&one.head, &other.head))
                 .0
@@ -152,13 +155,16 @@ impl Search<'_> {
                 let tail = common
                     .filter(|at| is_exact && *at >= root_of(&shape.head))
                     .map(|at| halves(&shape.head, at).1);
-                let tail = tail.filter(|_| {
-                    rests(&link.shapes)
-                        .and_then(|it| shared.get(&it))
-                        .is_some_and(|words| words.len() > 1)
-                });
+                let has_many_words = || {
+                    let words = rests(&link.shapes).and_then(|rests| shared.get(&rests));
+                    words.is_some_and(|words| words.len() > 1)
+                };
+                let tail = if tail.is_some() && has_many_words() { tail } else { None };
                 ids.contains(name_of(&shape.head)).then(|| {
-                    (root_of(&shape.head), tail.filter(|it| !has_digit(it)).map_or(0, <[u8]>::len))
+                    (
+                        root_of(&shape.head),
+                        tail.filter(|tail| !has_digit(tail)).map_or(0, <[u8]>::len),
+                    )
                 })
             });
             widen(link, ends);
@@ -182,7 +188,8 @@ impl Search<'_> {
         is_meant: impl Fn(&KeyLink) -> bool,
         has_namespaces: bool,
     ) -> Option<Vec<PlacementRule>> {
-        let (mut rules, mut single_uses) = (self.rules.clone(), 0);
+        let mut rules = self.rules.clone();
+        let mut single_uses = 0;
         loop {
             let placement = placed(&rules);
             let separated = |link: &KeyLink| {
@@ -204,14 +211,14 @@ impl Search<'_> {
                         .unwrap_or_else(|| Zone::of_database(shape.database))
                 });
             let rule = Zone::join(zones);
-            let mut users = self.links.iter().filter(|it| {
-                it.example.iter().any(|key| {
-                    rule.matches(it.database(), &placement.of(it.database()).hashed(key))
+            let mut users = self.links.iter().filter(|user| {
+                user.example.iter().any(|key| {
+                    rule.matches(user.database(), &placement.of(user.database()).hashed(key))
                 })
             });
             single_uses += usize::from(
                 rule.width() == 0
-                    && users.by_ref().take(2).all(|it| it.calls <= 1)
+                    && users.by_ref().take(2).all(|user| user.calls <= 1)
                     && users.next().is_none(),
             );
             rules.push(rule);
