@@ -144,7 +144,8 @@ impl Answer<'_, '_> {
 
     /// Returns all commands, or the given ones. Unknown names result in null.
     fn info(&mut self, names: &Args<'_>) {
-        let (table, others) = (self.table, self.others);
+        let table = self.table;
+        let others = self.others;
         if names.is_empty() {
             encode::array_header(self.out, top_level(table).count() + others.iter().len());
             top_level(table).for_each(|command| self.command_info(command));

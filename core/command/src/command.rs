@@ -241,9 +241,12 @@ impl Command {
         let is_forwarded =
             self.policy == Policy::Keyed && self.sub_commands.is_empty() && self.takes(args);
         // With placement rules, the slot of a key can depend on its database.
-        self.key_rule
-            .single()
-            .filter(|_| is_forwarded && !self.is_unknown() && self.name() != "move")
+        let single = self.key_rule.single()?;
+        if is_forwarded && !self.is_unknown() && self.name() != "move" {
+            Some(single)
+        } else {
+            None
+        }
     }
 
     /// Whether the command accepts this number of arguments.

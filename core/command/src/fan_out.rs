@@ -78,7 +78,8 @@ fn items(slots: KeySlots<'_>, kind: FanOutKind, args: &Args<'_>) -> Option<Vec<I
         return None;
     }
     let mut items = Vec::with_capacity(keys);
-    let (mut index, mut start) = (1, args.span(0)?.end + 2);
+    let mut index = 1;
+    let mut start = args.span(0)?.end + 2;
     while index <= keys {
         let end = args.span(index + step - 1)?.end + 2;
         let slot = slots.slot_of(args.get(index)?);
@@ -125,9 +126,10 @@ impl FanOutRequest {
     /// Prepares a request for splitting by key, even if all keys are in the same slot. `None` if it
     /// has only one key or is invalid.
     pub(crate) fn by_key(slots: KeySlots<'_>, kind: FanOutKind, args: &Args<'_>) -> Option<Self> {
-        let request = match with_options::has_options(kind) {
-            true => with_options::parse(slots, kind, args)?,
-            false => Self { kind: Some(kind), options: 0, items: items(slots, kind, args)? },
+        let request = if with_options::has_options(kind) {
+            with_options::parse(slots, kind, args)?
+        } else {
+            Self { kind: Some(kind), options: 0, items: items(slots, kind, args)? }
         };
         (request.items.len() > 1).then_some(request)
     }
@@ -183,7 +185,8 @@ impl FanOutRequest {
             return with_options::split(self, frame, parts, owners, out);
         }
         let mut sizes: SmallVec<[PartSize; 4]> = smallvec![PartSize::default(); parts.len()];
-        let (sizes, items) = (sizes.as_mut_slice(), self.items.iter().zip(owners.as_slice()));
+        let sizes = sizes.as_mut_slice();
+        let items = self.items.iter().zip(owners.as_slice());
         for (item, owner) in items.clone() {
             let size = sizes.get_mut(usize::from(*owner))?;
             size.keys += 1;
@@ -197,10 +200,11 @@ impl FanOutRequest {
             out.resize(out.len() + size.bytes, 0);
         }
         // ORDER: each key is appended to its part, so the keys of a part stay in order.
-        let (growing, out) = (parts.as_mut_slice(), out.as_mut_slice());
+        let growing = parts.as_mut_slice();
+        let out = out.as_mut_slice();
         for (item, owner) in items {
-            let (encoded, end) =
-                (item.encoded.of(frame), &mut growing.get_mut(usize::from(*owner))?.range.end);
+            let encoded = item.encoded.of(frame);
+            let end = &mut growing.get_mut(usize::from(*owner))?.range.end;
             out.get_mut(*end..*end + encoded.len())?.copy_from_slice(encoded);
             *end += encoded.len();
         }

@@ -8,8 +8,7 @@ mod tests;
 
 /// Whether `pattern` matches the whole `text`. Case matters, as for keys and channels in Redis.
 #[must_use]
-pub fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
-    let (mut pattern, mut text) = (pattern, text);
+pub fn glob_matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
     // Where to continue if the pattern after the last star does not match: the star then matches
     // one more byte.
     let mut retry: Option<(&[u8], &[u8])> = None;

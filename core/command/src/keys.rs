@@ -67,7 +67,7 @@ pub(crate) struct KeySpec {
     find: Find,
     /// How the command accesses these keys: `RO`, `access`...
     flags: Vec<Box<str>>,
-    /// The same for ACL rules.
+    /// The access to these keys that ACL rules must allow.
     access: KeyAccess,
 }
 
@@ -132,21 +132,21 @@ impl Command {
         let has_fixed_keys = matches!(self.key_rule, KeyRule::Single(_) | KeyRule::Specs)
             && !self.key_specs.is_empty()
             && !matches!(self.name(), "copy" | "move");
-        self.key_specs
-            .iter()
-            .try_fold(false, |is_key, spec| {
-                let (Begin::Index(first), Find::Range { last_key, step, .. }) =
-                    (&spec.begin, &spec.find)
-                else {
-                    return None;
-                };
-                let is_in_range = |offset: usize| {
-                    offset.is_multiple_of(*step)
-                        && usize::try_from(*last_key).ok().is_none_or(|last| offset <= last)
-                };
-                Some(is_key || index.checked_sub(*first).is_some_and(is_in_range))
-            })
-            .filter(|_| has_fixed_keys)
+        if !has_fixed_keys {
+            return None;
+        }
+        self.key_specs.iter().try_fold(false, |is_key, spec| {
+            let (Begin::Index(first), Find::Range { last_key, step, .. }) =
+                (&spec.begin, &spec.find)
+            else {
+                return None;
+            };
+            let is_in_range = |offset: usize| {
+                offset.is_multiple_of(*step)
+                    && usize::try_from(*last_key).ok().is_none_or(|last| offset <= last)
+            };
+            Some(is_key || index.checked_sub(*first).is_some_and(is_in_range))
+        })
     }
 }
 
@@ -155,7 +155,8 @@ impl KeySpec {
     pub(crate) fn read(spec: &Value) -> Option<Self> {
         let flags: Vec<Box<str>> =
             data::texts(data::map_value(spec, "flags")?).map(Box::from).collect();
-        let (begin, find) = (part(spec, "begin_search")?, part(spec, "find_keys")?);
+        let begin = part(spec, "begin_search")?;
+        let find = part(spec, "find_keys")?;
         let begin = match begin {
             ("index", spec) => Begin::Index(number(spec, "index")?),
             ("keyword", spec) => Begin::Keyword {
@@ -365,7 +366,10 @@ pub(crate) fn strict_count(text: &[u8]) -> Option<usize> {
         [b'1'..=b'9', rest @ ..] => rest.iter().all(u8::is_ascii_digit),
         _ => false,
     };
-    let text = std::str::from_utf8(text).ok().filter(|_| is_number)?;
+    if !is_number {
+        return None;
+    }
+    let text = std::str::from_utf8(text).ok()?;
     text.parse().ok()
 }
 

@@ -59,7 +59,7 @@ const NAME_BYTES_MAX: usize = 64;
 /// How long a name is considered unknown. After that, the servers are asked again.
 const UNKNOWN_MS: u64 = 10_000;
 
-/// The same if no server has answered.
+/// How long a name is considered unknown if no server has answered.
 const UNANSWERED_MS: u64 = 500;
 
 /// Commands with these flags or categories may change the connection, which clients share, or block it. A renamed
@@ -175,7 +175,7 @@ enum Entry {
     },
 }
 
-/// See the module.
+/// What the servers have said about commands that the table does not contain, by name.
 #[derive(Debug, Default)]
 pub(crate) struct LearnedCommands(RwLock<HashMap<Box<[u8]>, Entry>>);
 
@@ -260,9 +260,10 @@ impl Learned {
         let categories = fields.get(6).into_iter().flat_map(data::texts);
         let marks: Vec<&str> = flags.iter().copied().chain(categories).collect();
         let has_any = |wanted: &[&str]| marks.iter().any(|mark| wanted.contains(mark));
-        let refusal = match has_any(&FOR_ADMINISTRATORS) {
-            true => Some(RefusalReason::OperatorOnly),
-            false => has_any(&UNFIT).then_some(RefusalReason::SharedConnection),
+        let refusal = if has_any(&FOR_ADMINISTRATORS) {
+            Some(RefusalReason::OperatorOnly)
+        } else {
+            has_any(&UNFIT).then_some(RefusalReason::SharedConnection)
         };
         let name = data::text(fields.first()?)?.to_ascii_lowercase();
         let correction = Correction::of(&name);
@@ -292,9 +293,10 @@ impl Learned {
 
     /// The command or its subcommand.
     fn called(&self, args: &Args<'_>) -> Result<&Self, Rejection> {
-        let Some(sub) = args.get(1).filter(|_| !self.sub_commands.is_empty()) else {
+        if self.sub_commands.is_empty() {
             return Ok(self);
-        };
+        }
+        let Some(sub) = args.get(1) else { return Ok(self) };
         let is_called = |known: &&Self| {
             let short = known.name.split_once('|').map_or(&*known.name, |(_, short)| short);
             short.as_bytes().eq_ignore_ascii_case(sub)

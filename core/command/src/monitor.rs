@@ -57,7 +57,7 @@ pub fn script_name(
     let given = args.get(1).unwrap_or_default();
     if matches!(command.name(), "eval" | "eval_ro") {
         let digits = digest_of(given).map(|byte| {
-            [byte >> 4, byte & 15].map(|it| it + if it < 10 { b'0' } else { b'a' - 10 })
+            [byte >> 4, byte & 15].map(|nibble| nibble + if nibble < 10 { b'0' } else { b'a' - 10 })
         });
         return ScriptName::from_slice(digits.as_flattened());
     }
@@ -105,7 +105,8 @@ impl ScriptCall {
         line: &MonitorLine<'_>,
         mut visit: impl FnMut(&KeyPair<'_>, bool),
     ) {
-        let (args, command) = (&line.args, line.args.get(0).and_then(|name| table.lookup(name)));
+        let args = &line.args;
+        let command = line.args.get(0).and_then(|name| table.lookup(name));
         let keys = match table.resolve(args).ok().or(command) {
             Some(command) => crate::command_keys(command, args),
             // Most commands of modules begin with their key.
@@ -116,17 +117,18 @@ impl ScriptCall {
         let named = keys
             .into_iter()
             .map(|key| (line.database, key))
-            .chain(command.and_then(|it| key_in_other_database(it, args)));
+            .chain(command.and_then(|command| key_in_other_database(command, args)));
         let named = named.filter(|(database, key)| {
             *database != self.database
-                || self.declared.binary_search_by(|it| it[..].cmp(key)).is_err()
+                || self.declared.binary_search_by(|declared| declared[..].cmp(key)).is_err()
         });
         let patterns = command
             .into_iter()
             .flat_map(|command| key_patterns(command, args))
             .map(|key| ((line.database, key), true));
         for ((database, key), is_pattern) in named.map(|key| (key, false)).chain(patterns) {
-            let (databases, keys) = ([self.database, database], [&self.first_key[..], key]);
+            let databases = [self.database, database];
+            let keys = [&self.first_key[..], key];
             let pair = KeyPair {
                 kind: UseKind::Undeclared,
                 command: &self.shown_name,

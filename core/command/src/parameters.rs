@@ -10,7 +10,7 @@ use crate::Args;
 /// The classes of events that the flag `A` includes.
 const ALL_EVENTS: &str = "g$lshzxetd";
 
-/// See the module.
+/// A parameter of the servers that every client may read with CONFIG GET.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerParameter {
     /// `appendonly`

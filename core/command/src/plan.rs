@@ -382,8 +382,11 @@ fn plan_of(slots: KeySlots<'_>, command: &Command, args: &Args<'_>) -> Result<Pl
         Policy::Publish(kind) => {
             let [channel, message] = [1, 2].map(|index| args.get(index).unwrap_or_default());
             // Subscribers only get a keyspace notification from the server of its key.
-            let of_key = slots.slot_of_notification(channel, message);
-            let slot = of_key.filter(|_| kind == TopicKind::Channel);
+            let slot = if kind == TopicKind::Channel {
+                slots.slot_of_notification(channel, message)
+            } else {
+                None
+            };
             let slot = slot.unwrap_or_else(|| slots.slot_of_channel(channel));
             Ok(Plan::Publish { slot, kind })
         }

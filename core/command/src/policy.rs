@@ -113,11 +113,12 @@ impl Policy {
             Self::NamedBackend => "forwarded to the given backend",
             Self::Operator(operator) => operator.describe(),
             Self::Cluster(_) => {
-                "answered like a server without cluster mode; with `cluster_clients`: as its only node"
+                "answered like a server without cluster mode; with `cluster_clients`: as its \
+                 only node"
             }
             Self::ClusterSlot => {
-                "answered like a server without cluster mode; with `cluster_clients` and a Redis Cluster: \
-                 forwarded to the primary of the slot"
+                "answered like a server without cluster mode; with `cluster_clients` and a \
+                 Redis Cluster: forwarded to the primary of the slot"
             }
             Self::ClusterDisabled => "answered like a server without cluster mode",
             Self::Refused(refusal) => refusal.describe_refused(),
@@ -364,7 +365,8 @@ pub enum RefusalReason {
     OperatorOnly,
     /// It would affect all clients of the proxy, and the setting `operator_commands` is off.
     OperatorCommands,
-    /// The same for a CONFIG SET that would have succeeded if the servers had its values.
+    /// Like [`Self::OperatorCommands`], for a CONFIG SET that would have succeeded if the servers
+    /// already had its values.
     OtherValue,
     /// It changes or blocks its connection to the server.
     SharedConnection,
@@ -388,7 +390,8 @@ impl RefusalReason {
             Self::OperatorOnly => "it is for server administrators",
             Self::OperatorCommands => "the setting operator_commands allows it",
             Self::OtherValue => {
-                "a server has another value: set it on all servers, or use the setting operator_commands"
+                "a server has another value: set it on all servers, or use the setting \
+                 operator_commands"
             }
             Self::SharedConnection => "it may change or block connections that clients share",
             Self::Dialect => "disabled by the setting compat",

@@ -85,7 +85,8 @@ fn stays_in_slot(slots: KeySlots<'_>, pattern: &[u8], key: &[u8]) -> bool {
 
 /// Whether the server compares or stores values of other keys, which may be compressed.
 pub(crate) fn uses_stored_values(args: &Args<'_>) -> bool {
-    let (mut has_get, mut has_store) = (false, false);
+    let mut has_get = false;
+    let mut has_store = false;
     for option in options(args) {
         match option {
             SortOption::By(pattern) if pattern.contains(&b'*') => return true,

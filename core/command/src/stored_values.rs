@@ -44,11 +44,11 @@ pub enum ReadValues {
     All,
     /// The second of each two elements, also if they are pairs.
     EverySecond,
-    /// Those in the second element, after the cursor.
+    /// The values in the second element, after the cursor.
     Scanned,
     /// The reply is a value, but the client wants its length.
     Length,
-    /// Those that the GET options of SORT have read from other keys.
+    /// The values that the GET options of SORT have read from other keys.
     Sorted(SortPatterns),
 }
 
@@ -114,14 +114,20 @@ pub fn compares_stored_value(args: &Args<'_>) -> bool {
 pub fn compared_value<'a>(args: &Args<'a>) -> Option<&'a [u8]> {
     let condition = if args.is_word(0, "set") {
         let mut conditions = conditions_of_set(args);
-        conditions.next().filter(|_| conditions.next().is_none())?
+        let first = conditions.next()?;
+        if conditions.next().is_some() {
+            return None;
+        }
+        first
     } else if args.is_word(0, "delex") && args.len() == 4 {
         2
+    } else if args.is_word(0, "delifeq") {
+        return args.get(2);
     } else {
-        return args.get(2).filter(|_| args.is_word(0, "delifeq"));
+        return None;
     };
     let is_of_value = args.is_word(condition, "ifeq") || args.is_word(condition, "ifne");
-    args.get(condition + 1).filter(|_| is_of_value)
+    if is_of_value { args.get(condition + 1) } else { None }
 }
 
 /// The values in the replies to a command in lower case, unless they depend on its arguments.

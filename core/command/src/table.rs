@@ -161,13 +161,14 @@ impl CommandTable {
         }
         link_sub_commands(&mut commands);
         let places = places(&commands)?;
-        let (server_version, help) = (data.server_version, data.help);
+        let server_version = data.server_version;
+        let help = data.help;
         let rules = CommandRules::default();
         let learned = LearnedCommands::default();
         Ok(Self { commands, places, rules, server_version, learned, refused: Vec::new(), help })
     }
 
-    /// The same commands with other rules.
+    /// Returns this table with other rules.
     #[must_use]
     pub fn with_rules(mut self, rules: CommandRules) -> Self {
         rules.dialect.restrict(&mut self.commands);
@@ -197,8 +198,8 @@ impl CommandTable {
         self
     }
 
-    /// The same commands, of which these are refused. A name can be that of a subcommand, such as
-    /// `config|get`, or of a command that is not in the table.
+    /// Returns this table with the named commands refused. A name can be that of a subcommand, such
+    /// as `config|get`, or of a command that is not in the table.
     #[must_use]
     pub fn with_refused<'n>(mut self, names: impl Iterator<Item = &'n str>) -> Self {
         self.refused = names.map(str::to_ascii_lowercase).collect();

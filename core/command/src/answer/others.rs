@@ -20,7 +20,7 @@ use resp::value::Value;
 use crate::Args;
 use crate::CommandTable;
 
-/// See the module.
+/// Collects a server's descriptions of the commands that the table does not contain.
 #[derive(Debug, Default)]
 pub struct OtherCommands {
     step: Step,

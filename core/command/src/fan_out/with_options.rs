@@ -55,10 +55,12 @@ pub(super) fn parse(
         _ => (1, 1, args.len().checked_sub(1)?),
     };
     let items = (first..end).step_by(step).map(|index| {
-        let (start, end) = (args.span(index - 1)?.end + 2, args.span(index + step - 1)?.end + 2);
+        let start = args.span(index - 1)?.end + 2;
+        let end = args.span(index + step - 1)?.end + 2;
         Some(Item { slot: slots.slot_of(args.get(index)?), encoded: Span { start, end } })
     });
-    let (items, options) = (items.collect::<Option<Vec<_>>>()?, args.skip(end));
+    let items = items.collect::<Option<Vec<_>>>()?;
+    let options = args.skip(end);
     let bytes: usize = options.iter().map(<[u8]>::len).sum();
     let options = u32::try_from(options.len()).ok()?;
     (bytes.saturating_mul(items.len()) <= OPTIONS_BYTES_MAX).then_some(FanOutRequest {

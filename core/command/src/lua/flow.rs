@@ -31,7 +31,7 @@ pub(super) enum Field {
 pub(super) struct Flow<'a> {
     script: &'a Script<'a>,
     variables: Vec<Value>,
-    /// Those of the script, then `KEYS` and `ARGV`.
+    /// The tables of the script, then `KEYS` and `ARGV`.
     tables: Vec<BTreeMap<Field, Value>>,
     /// By function: what each result may be. The last one stands for all later ones.
     results: Vec<[Value; RESULTS_MAX]>,

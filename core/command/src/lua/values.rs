@@ -33,7 +33,7 @@ pub(super) enum Origin {
     OwnHashTag,
     /// An element of `ARGV`, or a part of one.
     Argument,
-    /// Such an argument, followed by something.
+    /// An element of `ARGV` or a part of one, followed by something.
     ArgumentAndMore,
     /// It begins with the reply to a command, or with a part of one.
     Reply,

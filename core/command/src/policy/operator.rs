@@ -45,7 +45,8 @@ impl OperatorPolicy {
                 "refused; with `operator_commands`: sent to all servers, or to that of its key"
             }
             Self::Local(OperatorCommand::ConfigSet) => {
-                "refused, unless it [changes nothing](#parameters); with `operator_commands`: sent to all servers"
+                "refused, unless it [changes nothing](#parameters); with `operator_commands`: \
+                 sent to all servers"
             }
             Self::Local(OperatorCommand::Replicate) => {
                 "refused; with `operator_commands`: one replication stream for all servers"

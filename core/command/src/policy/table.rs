@@ -143,11 +143,20 @@ pub(crate) const POLICIES: &[(Policy, &str)] = &[
     (Local(LocalCommand::PubSub(PubSubCommand::Subscribe(TopicKind::SlotChannel))), "ssubscribe"),
     (Local(LocalCommand::PubSub(PubSubCommand::Unsubscribe(TopicKind::Channel))), "unsubscribe"),
     (Local(LocalCommand::PubSub(PubSubCommand::Unsubscribe(TopicKind::Pattern))), "punsubscribe"),
-    (Local(LocalCommand::PubSub(PubSubCommand::Unsubscribe(TopicKind::SlotChannel))), "sunsubscribe"),
+    (
+        Local(LocalCommand::PubSub(PubSubCommand::Unsubscribe(TopicKind::SlotChannel))),
+        "sunsubscribe",
+    ),
     (Local(LocalCommand::PubSub(PubSubCommand::List(TopicKind::Channel))), "pubsub|channels"),
-    (Local(LocalCommand::PubSub(PubSubCommand::List(TopicKind::SlotChannel))), "pubsub|shardchannels"),
+    (
+        Local(LocalCommand::PubSub(PubSubCommand::List(TopicKind::SlotChannel))),
+        "pubsub|shardchannels",
+    ),
     (Local(LocalCommand::PubSub(PubSubCommand::CountClients(TopicKind::Channel))), "pubsub|numsub"),
-    (Local(LocalCommand::PubSub(PubSubCommand::CountClients(TopicKind::SlotChannel))), "pubsub|shardnumsub"),
+    (
+        Local(LocalCommand::PubSub(PubSubCommand::CountClients(TopicKind::SlotChannel))),
+        "pubsub|shardnumsub",
+    ),
     (Local(LocalCommand::PubSub(PubSubCommand::CountPatterns)), "pubsub|numpat"),
     (Local(LocalCommand::PubSub(PubSubCommand::Help)), "pubsub|help"),
     (Container, "pubsub"),
