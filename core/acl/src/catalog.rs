@@ -5,7 +5,8 @@ use std::sync::OnceLock;
 
 use command::{CommandId, CommandTable};
 
-/// See the module. All command tables have the same ids.
+/// The ids of the commands that each name or category in an ACL rule stands for. All command
+/// tables have the same ids.
 #[derive(Default)]
 pub(crate) struct Catalog {
     /// By `get`, `config`, `config|get` or `@read`. A container stands for its subcommands, too.

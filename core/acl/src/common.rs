@@ -16,7 +16,7 @@ struct Parts<'r> {
     channels: Vec<&'r [u8]>,
     /// Valkey. `None`: all.
     databases: Option<Vec<&'r [u8]>>,
-    /// Also those that are not understood.
+    /// The rules for commands, and all rules that are not understood.
     commands: Vec<&'r [u8]>,
 }
 

@@ -3,6 +3,7 @@
 //! Errors never quote a word that may be a password.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use crate::password::Passwords;
@@ -15,8 +16,29 @@ pub struct AclUser {
     pub passwords: Passwords,
     /// What it may do.
     pub permissions: AclPermissions,
-    /// The same as arguments of `ACL SETUSER`.
+    /// The rules of this user, as arguments of `ACL SETUSER`.
     pub rules: Vec<Vec<u8>>,
+}
+
+/// Why the rules of a user are invalid. Rules are counted from 1.
+#[derive(Debug)]
+enum RuleError {
+    /// A comment follows the rules on their line.
+    Comment,
+    /// A rule that may contain a password, so only its number is shown.
+    Numbered { number: usize, reason: &'static str },
+    /// A rule for commands, keys or channels, which is safe to quote.
+    Quoted { rule: Vec<u8>, reason: &'static str },
+}
+
+impl fmt::Display for RuleError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Comment => f.write_str("a comment needs a line of its own"),
+            Self::Numbered { number, reason } => write!(f, "rule {number}: {reason}"),
+            Self::Quoted { rule, reason } => write!(f, "`{}`: {reason}", rule.escape_ascii()),
+        }
+    }
 }
 
 impl AclUser {
@@ -42,34 +64,32 @@ impl AclUser {
         Ok(())
     }
 
-    fn parse<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Result<Self, String> {
-        let (mut user, mut number) = (Self::default(), 0);
+    fn parse<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Result<Self, RuleError> {
+        let mut user = Self::default();
+        let mut number = 0;
         while let Some(word) = words.next() {
             number += 1;
             if word == b"#" {
-                return Err("a comment needs a line of its own".to_owned());
+                return Err(RuleError::Comment);
             }
             let mut rule = word.to_vec();
             while rule.starts_with(b"(") && !rule.ends_with(b")") {
+                let Some(next) = words.next() else {
+                    return Err(RuleError::Numbered { number, reason: "the selector has no `)`" });
+                };
                 rule.push(b' ');
-                rule.extend(
-                    words
-                        .next()
-                        .ok_or_else(|| format!("rule {number}: the selector has no `)`"))?,
-                );
+                rule.extend(next);
             }
-            user.apply(&rule).map_err(|error| match rule.first() {
-                Some(b'+' | b'-' | b'~' | b'%' | b'&') => {
-                    format!("`{}`: {error}", rule.escape_ascii())
-                }
-                _ => format!("rule {number}: {error}"),
+            user.apply(&rule).map_err(|reason| match rule.first() {
+                Some(b'+' | b'-' | b'~' | b'%' | b'&') => RuleError::Quoted { rule, reason },
+                _ => RuleError::Numbered { number, reason },
             })?;
         }
         Ok(user)
     }
 }
 
-/// See the module.
+/// The users of an ACL file, by name.
 #[derive(Clone, Debug, Default)]
 pub struct UserFile(BTreeMap<String, Arc<AclUser>>);
 
@@ -94,10 +114,11 @@ impl UserFile {
             };
             if name.starts_with(['"', '\'']) && name.trim_matches(['"', '\'']) == "default" {
                 return Err(invalid(
-                    "remove the quotes: unlike in redis.conf, they would be part of names, passwords and patterns",
+                    "remove the quotes: unlike in redis.conf, they would be part of names, \
+                     passwords and patterns",
                 ));
             }
-            let user = AclUser::parse(words).map_err(|error| invalid(&error))?;
+            let user = AclUser::parse(words).map_err(|error| invalid(&error.to_string()))?;
             if users.insert(name.to_owned(), Arc::new(user)).is_some() {
                 return Err(invalid(&format!("there is another user `{name}`")));
             }

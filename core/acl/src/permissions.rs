@@ -46,8 +46,8 @@ impl AclPermissions {
                 if inner.iter().any(|byte| b"\"'".contains(byte)) {
                     return Err("a selector cannot contain quotes");
                 }
-                let (mut selector, words) =
-                    (Selector::default(), inner.split(|byte| *byte == b' '));
+                let mut selector = Selector::default();
+                let words = inner.split(|byte| *byte == b' ');
                 words.filter(|word| !word.is_empty()).try_for_each(|word| selector.apply(word))?;
                 self.others.push(selector);
             }
@@ -93,7 +93,7 @@ impl AclPermissions {
         let keys: Option<Vec<(&[u8], KeyAccess)>> = match command {
             Some(command) => command
                 .needed_keys(args)
-                .map(|keys| keys.iter().map(|(at, it)| (arg(*at), *it)).collect()),
+                .map(|keys| keys.iter().map(|(at, access)| (arg(*at), *access)).collect()),
             None => Some(
                 table.request_keys(args).into_iter().map(|key| (key, KeyAccess::ALL)).collect(),
             ),

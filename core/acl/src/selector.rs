@@ -43,7 +43,7 @@ impl Pattern {
     }
 }
 
-/// See the module. The default allows nothing.
+/// One set of permissions for commands, keys and channels. The default allows nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Selector {
     /// By the id of a command. Empty if none is allowed.
@@ -127,10 +127,9 @@ impl Selector {
         if let Some(ids) = catalog.ids(name) {
             self.commands.resize(catalog.len, false);
             for id in ids {
-                self.commands
-                    .get_mut(id.index())
-                    .into_iter()
-                    .for_each(|allowed| *allowed = is_allowed);
+                if let Some(allowed) = self.commands.get_mut(id.index()) {
+                    *allowed = is_allowed;
+                }
             }
             self.first_arguments.retain(|(id, _)| !ids.contains(id));
             if name.starts_with(b"@") {
