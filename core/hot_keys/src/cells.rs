@@ -25,7 +25,7 @@ const DECAY: [u64; 512] = {
     probabilities
 };
 
-/// See the module.
+/// Approximate counts of many keys, in two rows of cells.
 #[derive(Debug)]
 pub(crate) struct Cells {
     rows: [[Cell; ROW_LEN]; 2],

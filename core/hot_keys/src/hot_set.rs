@@ -16,7 +16,7 @@ const SHARE_DIVISOR: u32 = 100;
 /// The most keys whose reads are added up.
 const FOUND_MAX: usize = 1024;
 
-/// See the module.
+/// The keys that one worker reads so often that it merges equal reads.
 #[derive(Debug, Default)]
 pub struct HotSet {
     /// With their slots, sorted.

@@ -50,7 +50,8 @@ pub struct Sampler {
 
 impl Default for Sampler {
     fn default() -> Self {
-        let (sketch, earlier) = (Sketch::new(HOT_KEYS), Vec::new());
+        let sketch = Sketch::new(HOT_KEYS);
+        let earlier = Vec::new();
         Self {
             sketch,
             distance: 1,

@@ -114,7 +114,8 @@ impl Sets {
     #[inline]
     fn of(&mut self, hash: u64) -> Option<CandidateSet<'_>> {
         let set = usize::try_from(hash & (self.summaries.len() as u64 - 1)).ok()?;
-        let (summary, candidates) = (self.summaries.get_mut(set)?, self.candidates.get_mut(set)?);
+        let summary = self.summaries.get_mut(set)?;
+        let candidates = self.candidates.get_mut(set)?;
         Some(CandidateSet { summary, candidates })
     }
 }

@@ -27,7 +27,7 @@ impl Checksum {
         self.0.update(bytes);
     }
 
-    /// That of the bytes so far.
+    /// The checksum of the bytes so far.
     #[must_use]
     pub fn value(&self) -> u64 {
         self.0.clone().finalize()

@@ -42,7 +42,8 @@ fn execute(input: &mut RdbCursor<'_>, out: &mut Vec<u8>) -> Result<(), RdbError>
         short => usize::from(short) + 2,
     };
     let distance = usize::from(u16::from_be_bytes([first & 0x1f, input.byte()?])) + 1;
-    let (from, end) = (out.len().checked_sub(distance).ok_or(DAMAGED)?, out.len() + len);
+    let from = out.len().checked_sub(distance).ok_or(DAMAGED)?;
+    let end = out.len() + len;
     // A reference may include its own result.
     while out.len() < end {
         out.extend_from_within(from..out.len().min(from + end - out.len()));

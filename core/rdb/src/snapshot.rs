@@ -151,7 +151,7 @@ impl SnapshotReader {
         self.parser.format
     }
 
-    /// Those of the input so far.
+    /// The [`Extras`] of the input so far.
     #[must_use]
     pub fn extras(&self) -> Extras {
         self.parser.extras
@@ -266,7 +266,8 @@ impl SnapshotParser {
                 self.choose(&mut at, number, destination, visitor)?
             }
             SnapshotStep::Value { mut reader, destination } => {
-                let (key, window) = (&self.key, &mut self.window);
+                let key = &self.key;
+                let window = &mut self.window;
                 let visit = &mut |part: ValuePart<'_>| visitor.visit(key, part);
                 let mut sink = destination.map(|destination| PartSink {
                     key: &key.name,
@@ -275,9 +276,10 @@ impl SnapshotParser {
                     visit,
                 });
                 reader.read(&mut at, sink.as_mut())?;
-                match reader.is_over() {
-                    true => self.end_value(destination.map(|_| reader), visitor),
-                    false => SnapshotStep::Value { reader, destination },
+                if reader.is_over() {
+                    self.end_value(destination.map(|_| reader), visitor)
+                } else {
+                    SnapshotStep::Value { reader, destination }
                 }
             }
             step @ (SnapshotStep::Checksum | SnapshotStep::Over) => step,
@@ -312,7 +314,8 @@ impl SnapshotParser {
             249 => drop(cursor.byte()?),
             // A property of the server.
             250 => {
-                let (name, value) = (cursor.string()?, cursor.string()?);
+                let name = cursor.string()?;
+                let value = cursor.string()?;
                 self.extras.is_aof_base |= *name.text()? == *b"aof-base" && *value.text()? == *b"1";
                 if *name.text()? == *b"repl-stream-db" {
                     self.stream_database = String::from_utf8_lossy(&value.text()?).parse().ok();

@@ -48,9 +48,11 @@ pub(crate) fn read_node(
     let ([time, sequence], []) = first_id.as_chunks() else {
         return Err(RdbError::Invalid("a stream has an id of a wrong size"));
     };
-    let (time, sequence) = (u64::from_be_bytes(*time), u64::from_be_bytes(*sequence));
+    let time = u64::from_be_bytes(*time);
+    let sequence = u64::from_be_bytes(*sequence);
     let mut node = PackedReader::new(Packing::Listpack, listpack)?;
-    let (_valid, _deleted) = (node.number()?, node.number()?);
+    let _valid = node.number()?;
+    let _deleted = node.number()?;
     let names = (0..node.number()?).map(|_| node.text()).collect::<Result<Vec<_>, _>>()?;
     let _end_of_names = node.number()?;
     let mut fields = Vec::new();
@@ -90,10 +92,12 @@ pub(crate) struct StreamState {
 impl StreamState {
     /// Reads the state of a stream with the revision `from`.
     pub(crate) fn read(cursor: &mut RdbCursor<'_>, from: u8, to: u8) -> Result<Self, RdbError> {
-        let (len, last_id) = (cursor.length()?, id(cursor)?);
+        let len = cursor.length()?;
+        let last_id = id(cursor)?;
         let mut history = (len, StreamId::default());
         if from >= 2 {
-            let (_first_id, deleted) = (id(cursor)?, id(cursor)?);
+            let _first_id = id(cursor)?;
+            let deleted = id(cursor)?;
             history = (cursor.length()?, deleted);
         }
         // No nodes, no entries, and the last id 0-0.
@@ -121,7 +125,8 @@ impl StreamState {
         }
         let consumers = self.copy(cursor, true, |cursor| {
             for _ in 0..cursor.length()? {
-                let (_id_and_time, _deliveries) = (cursor.bytes(ID_BYTES + 8)?, cursor.length()?);
+                let _id_and_time = cursor.bytes(ID_BYTES + 8)?;
+                let _deliveries = cursor.length()?;
             }
             cursor.length()
         })?;

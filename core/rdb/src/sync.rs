@@ -25,7 +25,8 @@ impl SnapshotLimit {
     #[must_use]
     pub fn read(data: &[u8]) -> (usize, Option<Result<Self, String>>) {
         let rest = data.trim_ascii_start();
-        let (skipped, line) = (data.len() - rest.len(), rest.get(..LINE_BYTES_MAX).unwrap_or(rest));
+        let skipped = data.len() - rest.len();
+        let line = rest.get(..LINE_BYTES_MAX).unwrap_or(rest);
         let line = line.split_inclusive(|byte| *byte == b'\n').next().unwrap_or_default();
         if !line.ends_with(b"\n") && line.len() < LINE_BYTES_MAX {
             return (skipped, None);

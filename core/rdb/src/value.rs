@@ -41,7 +41,7 @@ enum ValueStep {
     ArrayElements(u64),
     /// The rest of a string of this length follows.
     Text(u64),
-    /// The same in so many compressed bytes.
+    /// The rest of a compressed string follows, in `stored_left` bytes.
     Compressed {
         len: u64,
         stored_left: u64,
@@ -49,7 +49,7 @@ enum ValueStep {
     Over,
 }
 
-/// See the module.
+/// Reads one value in steps, so that a large one is never in memory as a whole.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ValueReader {
     pub(crate) encoding: Encoding,
@@ -75,7 +75,8 @@ impl ValueReader {
         cursor: &mut RdbCursor<'_>,
         sink: Option<&mut PartSink<'_>>,
     ) -> Result<(), RdbError> {
-        let (mut next, mut at) = (*self, *cursor);
+        let mut next = *self;
+        let mut at = *cursor;
         next.step = match self.step {
             ValueStep::Start => next.start(&mut at, sink)?,
             ValueStep::Elements(0) => next.end(&mut at, sink).map(|()| ValueStep::Over)?,
@@ -179,7 +180,8 @@ impl ValueReader {
         sink: &mut PartSink<'_>,
     ) -> Result<ValueStep, RdbError> {
         let start = RdbCursor { rest: { *cursor }.bytes(stored_left.min(COMPRESSED_PIECE_BYTES))? };
-        let (mut input, offset) = (start, self.bytes);
+        let mut input = start;
+        let offset = self.bytes;
         let bytes = lzf::expand(&mut input, PIECE_BYTES, sink.window)?;
         let used = input.since(start).len() as u64;
         cursor.bytes(used)?;
@@ -204,7 +206,9 @@ impl ValueReader {
             _ => 0,
         };
         let first = self.string(cursor)?;
-        let (mut second, mut score, mut deadline) = (RdbString::Plain(b""), None, None);
+        let mut second = RdbString::Plain(b"");
+        let mut score = None;
+        let mut deadline = None;
         match encoding {
             Encoding::SortedSet => score = Some(f64::from_le_bytes(cursor.array()?)),
             Encoding::OldSortedSet => second = RdbString::Plain(text_score(cursor)?),
@@ -219,7 +223,8 @@ impl ValueReader {
             _ => {}
         }
         let Some(visit) = sink.map(|sink| &mut sink.visit) else { return Ok(()) };
-        let (first, second) = (first.text()?, second.text()?);
+        let first = first.text()?;
+        let second = second.text()?;
         match encoding {
             Encoding::List => visit(ValuePart::Item(&first)),
             Encoding::Quicklist if prefix == PLAIN_NODE => visit(ValuePart::Item(&first)),

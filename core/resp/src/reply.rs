@@ -223,7 +223,7 @@ pub fn short_len(buf: &[u8]) -> Option<usize> {
     }
 }
 
-/// The same for an array of less than 20 elements that all have a short form.
+/// The length in bytes of an array of less than 20 elements that all have a short form.
 #[must_use]
 #[inline(never)]
 pub fn short_array_len(buf: &[u8]) -> Option<usize> {

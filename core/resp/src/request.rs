@@ -142,7 +142,7 @@ pub enum Framed {
     Inline {
         /// The number of bytes to consume.
         len: usize,
-        /// The same request as an array. The spans of the arguments refer to it.
+        /// The request, encoded as an array. The spans of the arguments refer to these bytes.
         encoded: Vec<u8>,
     },
     /// An empty line or an empty array, which has no reply. Redis also ignores them.
@@ -227,7 +227,8 @@ impl RequestFramer {
         args: &mut Vec<Span>,
     ) -> Option<usize> {
         let mut position = beginning.name.end as usize + 2;
-        let ([a, b, c], [x, y, z]) = (Beginning::words(buf.get(..position)?)?, beginning.words);
+        let [a, b, c] = Beginning::words(buf.get(..position)?)?;
+        let [x, y, z] = beginning.words;
         if (a, b, c) != (x, y, z) || self.progress.is_some() {
             return None;
         }

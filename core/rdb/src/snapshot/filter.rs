@@ -18,7 +18,7 @@ const SHORTEST_PADDING: [u8; 3] = [250, 0, 0];
 /// The usual length of a property that replaces keys. Its length has 14 bits.
 const PADDING_BYTES: usize = 16_000;
 
-/// See the module.
+/// Removes keys from a snapshot while it passes, without changing its length.
 pub struct SnapshotFilter {
     /// `None` after data that it cannot read. The rest passes unchanged.
     parser: Option<SnapshotParser>,
@@ -52,8 +52,8 @@ impl SnapshotFilter {
     #[must_use]
     pub fn after(first_bytes: &[u8]) -> Self {
         let format = first_bytes.try_into().ok().and_then(|bytes| header(bytes).ok());
-        let parser =
-            format.map(|it| SnapshotParser::new(SnapshotStep::Entry, it, KeyHeader::default()));
+        let parser = format
+            .map(|format| SnapshotParser::new(SnapshotStep::Entry, format, KeyHeader::default()));
         Self {
             parser,
             unread: Vec::new(),
@@ -107,9 +107,10 @@ impl SnapshotFilter {
     ) -> RdbError {
         let mut choice = KeyChoice { keeps, is_removed: false };
         while let Some(parser) =
-            self.parser.as_mut().filter(|it| !matches!(it.step, SnapshotStep::Checksum))
+            self.parser.as_mut().filter(|parser| !matches!(parser.step, SnapshotStep::Checksum))
         {
-            let (start, is_entry) = (*cursor, matches!(parser.step, SnapshotStep::Entry));
+            let start = *cursor;
+            let is_entry = matches!(parser.step, SnapshotStep::Entry);
             choice.is_removed = self.is_removing;
             if let Err(error) = parser.take_step(cursor, &mut choice) {
                 return error;

@@ -97,7 +97,7 @@ fn closed(after: &[u8]) -> Result<&[u8], ProtocolError> {
     }
 }
 
-/// The same as `isspace` in C.
+/// Whether `isspace` in C accepts this byte.
 fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\x0b' | b'\x0c' | b'\r')
 }
