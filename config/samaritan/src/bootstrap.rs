@@ -95,7 +95,8 @@ pub fn parse_for(text: &str, has_discovery: bool, belong: Option<&str>) -> Parse
     for found in [&mut findings.errors, &mut findings.warnings] {
         found.sort_by_key(|problem| (problem.line, problem.column));
     }
-    Parsed { bootstrap: bootstrap.filter(|_| findings.errors.is_empty()), findings }
+    let bootstrap = if findings.errors.is_empty() { bootstrap } else { None };
+    Parsed { bootstrap, findings }
 }
 
 fn bootstrap(
@@ -126,9 +127,10 @@ fn bootstrap(
     let admin = admin.and_then(|admin| {
         admin.section(&["bind"]).require("bind", " with `ip` and `port`").and_then(address)
     });
-    let list = match has_source {
-        true => file.take("static_services"),
-        false => Some(file.require("static_services", ": a list with at least one service")?),
+    let list = if has_source {
+        file.take("static_services")
+    } else {
+        Some(file.require("static_services", ": a list with at least one service")?)
     };
     let items = list.as_ref().map(Value::items).unwrap_or_default();
     let is_empty = items.is_empty();

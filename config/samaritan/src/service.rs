@@ -182,11 +182,12 @@ pub(crate) fn seconds<S: Serializer>(
     duration: &Duration,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    let (seconds, nanos) = (duration.as_secs(), duration.subsec_nanos());
+    let seconds = duration.as_secs();
+    let nanos = duration.subsec_nanos();
     serializer.collect_str(&match nanos {
         0 => format!("{seconds}s"),
-        _ if nanos % 1_000_000 == 0 => format!("{seconds}.{:03}s", nanos / 1_000_000),
-        _ if nanos % 1000 == 0 => format!("{seconds}.{:06}s", nanos / 1000),
+        _ if nanos.is_multiple_of(1_000_000) => format!("{seconds}.{:03}s", nanos / 1_000_000),
+        _ if nanos.is_multiple_of(1000) => format!("{seconds}.{:06}s", nanos / 1000),
         _ => format!("{seconds}.{nanos:09}s"),
     })
 }

@@ -54,9 +54,10 @@ impl<'f> Value<'f> {
     }
 
     fn problem(&self, text: &str) -> Problem {
-        let text = match self.path.is_empty() {
-            true => format!("the file {text}"),
-            false => format!("`{}` {text}", self.path),
+        let text = if self.path.is_empty() {
+            format!("the file {text}")
+        } else {
+            format!("`{}` {text}", self.path)
         };
         Problem { line: self.node.at.line, column: self.node.at.column, text }
     }
@@ -164,9 +165,10 @@ impl<'f> Value<'f> {
                 Content::Plain(text) | Content::Quoted(text) => text.as_str(),
                 _ => "",
             };
-            let path = match self.path.is_empty() {
-                true => given.to_owned(),
-                false => format!("{}.{given}", self.path),
+            let path = if self.path.is_empty() {
+                given.to_owned()
+            } else {
+                format!("{}.{given}", self.path)
             };
             let Some(name) = known.iter().find(|name| is_name(given, name)) else {
                 let text = format!("is unknown: remove it, or use {}", listed(known));
@@ -191,7 +193,8 @@ impl<'f> Section<'f> {
         Some(self.entries.swap_remove(index).1)
     }
 
-    /// The same for a value that must exist. `hint` follows its name in the error.
+    /// Like [`Self::take`], but reports an error if the value is missing. `hint` follows its name in
+    /// the error.
     pub(crate) fn require(&mut self, name: &'static str, hint: &str) -> Option<Value<'f>> {
         let found = self.take(name);
         if found.is_none() {

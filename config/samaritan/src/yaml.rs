@@ -111,9 +111,10 @@ impl Builder {
                 let Some(Open { at, anchor, is_mapping, nodes }) = self.open.pop() else {
                     return Ok(());
                 };
-                let content = match is_mapping {
-                    true => Content::Mapping(merged(pairs(nodes))?),
-                    false => Content::List(nodes),
+                let content = if is_mapping {
+                    Content::Mapping(merged(pairs(nodes))?)
+                } else {
+                    Content::List(nodes)
                 };
                 self.close(Node { at, content }, anchor, 1)
             }

@@ -139,7 +139,9 @@ fn listener_of(value: Value<'_>, earlier: &[Service]) -> Option<Listener> {
     let limit = listener.take("connection_limit").map_or(Some(0), |limit| limit.number(u32::MAX));
     let address = listener.require("address", " with `ip` and `port`").and_then(address)?;
     let same = |service: &&Service| service.config.listener.address == address;
-    if let Some(other) = earlier.iter().find(same).filter(|_| address.port > 0) {
+    if address.port > 0
+        && let Some(other) = earlier.iter().find(same)
+    {
         let text =
             format!("has the same address as the service `{}`: use another port", other.name);
         listener.value().refuse(&text);
