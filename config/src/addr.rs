@@ -13,7 +13,10 @@ pub(crate) const TLS_SCHEME: &str = "rediss://";
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum AddrError {
     /// The text is not `host:port`.
-    #[error("`{}` is not an address, use host:port, like `127.0.0.1:6379` or `[::1]:6379`", quotable(.text))]
+    #[error(
+        "`{}` is not an address, use host:port, like `127.0.0.1:6379` or `[::1]:6379`",
+        quotable(.text)
+    )]
     Form {
         /// The input.
         text: String,
@@ -37,7 +40,8 @@ pub enum AddrError {
     },
     /// A path.
     #[error(
-        "`{}` is a path, use host:port; only `unix_socket` and the servers of a proxy can be Unix sockets",
+        "`{}` is a path, use host:port; only `unix_socket` and the servers of a proxy can be \
+         Unix sockets",
         quotable(.text)
     )]
     UnixSocket {

@@ -51,7 +51,8 @@ pub enum BackendUrlError {
     Credentials,
     /// A user without a password.
     #[error(
-        "a user name requires a password: `redis://user:password@host:port`, or without a user `redis://:password@host:port`"
+        "a user name requires a password: `redis://user:password@host:port`, or without a user \
+         `redis://:password@host:port`"
     )]
     UserWithoutPassword,
     /// A user or password outside a `redis://` URL.
@@ -81,7 +82,7 @@ pub enum BackendUrlError {
         /// Its database.
         other_database: u32,
     },
-    /// The same server twice.
+    /// A server is given twice.
     #[error("`{addr}` is given twice")]
     Duplicate {
         /// Its address.

@@ -7,6 +7,14 @@ use std::fmt;
 
 use crate::words::{parse_switch, plain_word};
 
+/// A word that is not a value of its setting. The text follows the name of the setting.
+#[derive(Debug, thiserror::Error)]
+#[error("must be one of {known}, not `{word}`")]
+pub(crate) struct UnknownChoice {
+    known: String,
+    word: String,
+}
+
 /// A setting with a fixed set of values.
 pub(crate) trait Choice: Copy + PartialEq + 'static {
     /// All values with their names.
@@ -25,9 +33,10 @@ pub(crate) trait Choice: Copy + PartialEq + 'static {
             .or_else(|| find(if parse_switch(word).ok()? { "on" } else { "off" }))
     }
 
-    /// The same, with an error text that follows the name of a setting.
-    fn parse(word: &str) -> Result<Self, String> {
-        Self::of_word(word).ok_or_else(|| format!("must be one of {}, not `{word}`", Self::words()))
+    /// Like [`Self::of_word`], but with an error whose text follows the name of a setting.
+    fn parse(word: &str) -> Result<Self, UnknownChoice> {
+        let unknown = || UnknownChoice { known: Self::words(), word: word.to_owned() };
+        Self::of_word(word).ok_or_else(unknown)
     }
 
     /// The name of a value.
@@ -45,12 +54,12 @@ pub(crate) trait Choice: Copy + PartialEq + 'static {
 /// Whether TLS clients need a certificate.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ClientCertificates {
-    /// They are not asked for one.
+    /// Clients are not asked for a certificate.
     #[default]
     Off,
-    /// They may send none, but no invalid one.
+    /// A client may send no certificate, but not an invalid one.
     Optional,
-    /// They need a valid one.
+    /// Each client needs a valid certificate.
     Required,
 }
 
@@ -137,7 +146,7 @@ impl std::str::FromStr for LogLevel {
     type Err = String;
 
     fn from_str(word: &str) -> Result<Self, String> {
-        Self::parse(word)
+        Self::parse(word).map_err(|error| error.to_string())
     }
 }
 
@@ -409,7 +418,7 @@ pub enum Compression {
     /// As the client has sent them.
     #[default]
     Off,
-    /// The same, but compressed values are expanded.
+    /// As the client has sent them, but compressed values are expanded when they are read.
     Read,
     /// Compressed with Snappy, as by Samaritan.
     Snappy,
@@ -444,10 +453,10 @@ impl Choice for CrossSlot {
 /// Transactions with keys on several servers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum CrossSlotTransactions {
-    /// They are refused.
+    /// Such transactions are refused.
     #[default]
     Refuse,
-    /// Those without WATCH run as one transaction per server.
+    /// A transaction without WATCH runs as one transaction per server.
     Split,
 }
 

@@ -7,14 +7,19 @@ pub fn datacenters(setting: &str) -> impl Iterator<Item = (&str, &str)> {
     list_items(setting).filter_map(|entry| pair(entry).ok())
 }
 
+/// An entry of the setting that is not `HOST=DATACENTER`.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("must be a list of `HOST=DATACENTER`, not `{0}`")]
+pub(crate) struct InvalidEntry(String);
+
 /// Finds the first invalid entry.
-pub(crate) fn check(setting: &str) -> Result<(), String> {
+pub(crate) fn check(setting: &str) -> Result<(), InvalidEntry> {
     list_items(setting).try_for_each(|entry| pair(entry).map(drop))
 }
 
-fn pair(entry: &str) -> Result<(&str, &str), String> {
+fn pair(entry: &str) -> Result<(&str, &str), InvalidEntry> {
     let pair = entry.split_once('=').filter(|(host, name)| !host.is_empty() && !name.is_empty());
-    pair.ok_or_else(|| format!("must be a list of `HOST=DATACENTER`, not `{entry}`"))
+    pair.ok_or_else(|| InvalidEntry(entry.to_owned()))
 }
 
 #[cfg(test)]

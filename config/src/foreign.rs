@@ -22,16 +22,16 @@ pub(crate) fn explanation(text: &str) -> Option<String> {
     if starts("listen:") > 0 && starts("servers:") > 0 {
         let is_redis = lines.iter().any(|line| line.as_slice() == ["redis:", "true"]);
         let servers = if starts("listen:") == 1 { listed("-") } else { SERVERS.to_owned() };
-        return Some(match is_redis {
-            true => of_standalone_servers("twemproxy", &servers),
-            false => "this is a file of twemproxy for memcached, which Keyway does not support"
-                .to_owned(),
-        });
+        if !is_redis {
+            let text = "this is a file of twemproxy for memcached, which Keyway does not support";
+            return Some(text.to_owned());
+        }
+        return Some(of_standalone_servers("twemproxy", &servers));
     }
     if opens("ClusterServerPool") {
         return Some(format!(
-            "this is a file of predixy, which Keyway cannot read. It describes a Redis Cluster, so Keyway \
-             finds all keys: run `keyway proxy --cluster {}`",
+            "this is a file of predixy, which Keyway cannot read. It describes a Redis Cluster, \
+             so Keyway finds all keys: run `keyway proxy --cluster {}`",
             listed("+")
         ));
     }
@@ -55,11 +55,12 @@ const SERVERS: &str = "PRIMARY...";
 
 fn of_standalone_servers(program: &str, servers: &str) -> String {
     format!(
-        "this is a file of {program}, which Keyway cannot read. {program} places keys differently: with \
-         the same servers, clients would miss many existing keys. Keyway can replace it for empty servers, for \
-         caches that you flush first, and for a single server: run `keyway proxy {servers}`, one proxy per pool. \
-         To keep keys that are spread over several servers, run `keyway serve` with new servers, and copy \
-         them with `keyway admin import start`: see docs/switching/import-keys.md"
+        "this is a file of {program}, which Keyway cannot read. {program} places keys \
+         differently: with the same servers, clients would miss many existing keys. Keyway can \
+         replace it for empty servers, for caches that you flush first, and for a single \
+         server: run `keyway proxy {servers}`, one proxy per pool. To keep keys that are spread \
+         over several servers, run `keyway serve` with new servers, and copy them with `keyway \
+         admin import start`: see docs/switching/import-keys.md"
     )
 }
 

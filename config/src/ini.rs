@@ -44,9 +44,10 @@ pub(crate) fn parse(text: &str) -> impl Iterator<Item = Result<Entry<'_>, Fault>
 
 fn entry(at: usize, line: &str) -> Result<Entry<'_>, Fault> {
     let Some((key, value)) = line.split_once('=') else {
-        let text = match line.starts_with('[') {
-            true => "sections are not supported in this file",
-            false => "expected `key = value`",
+        let text = if line.starts_with('[') {
+            "sections are not supported in this file"
+        } else {
+            "expected `key = value`"
         };
         return Err(Fault { at, text });
     };

@@ -189,7 +189,8 @@ impl<C: Table> Loader<C> {
             if self.takes.is_some_and(|takes| !takes(name)) {
                 continue;
             }
-            let name = match earlier::of_codis30(name).filter(|_| C::HAS_EARLIER_NAMES) {
+            let current_names = if C::HAS_EARLIER_NAMES { earlier::of_codis30(name) } else { None };
+            let name = match current_names {
                 Some([setting, ..]) => setting,
                 Some([]) => continue,
                 None => name.as_str(),
@@ -272,8 +273,8 @@ impl<C: Table> Loader<C> {
                 && !value.as_ref().starts_with("tcp://")
             {
                 self.unknown(origin, name, None);
-            } else if let Some(closest) =
-                closest_setting::<C>(name).filter(|_| !is_ignored(name, value.as_ref()))
+            } else if let Some(closest) = closest_setting::<C>(name)
+                && !is_ignored(name, value.as_ref())
             {
                 self.unknown(origin, name, Some(closest));
             }
@@ -324,9 +325,9 @@ impl<C: Table> Loader<C> {
                 Ok(()) => {
                     self.origins.0.insert(key.name, origin.clone());
                 }
-                Err(text) => {
+                Err(error) => {
                     // The other settings would fail with the same error.
-                    let text = format!("`{name}` {text}");
+                    let text = format!("`{name}` {error}");
                     return self.problems.push(Problem { origin: origin.clone(), text });
                 }
             }
@@ -345,7 +346,8 @@ impl<C: Table> Loader<C> {
             && text.split_once("${").is_some_and(|(_, rest)| rest.contains('}'))
         {
             let text = format!(
-                "`{}` contains `${{...}}`, which is used as it is: Keyway does not expand variables",
+                "`{}` contains `${{...}}`, which is used as it is: Keyway does not expand \
+                 variables",
                 key.name
             );
             self.warnings.push(Problem { origin: origin.clone(), text });
@@ -359,8 +361,8 @@ impl<C: Table> Loader<C> {
                     self.emptied.remove(key.name);
                 }
             }
-            Err(text) => {
-                self.problems.push(Problem { origin, text: format!("`{}` {text}", key.name) });
+            Err(error) => {
+                self.problems.push(Problem { origin, text: format!("`{}` {error}", key.name) });
             }
         }
     }
@@ -371,7 +373,7 @@ impl<C: Table> Loader<C> {
             (Ok(path), Some(read)) => {
                 read(path).map_err(|error| format!("cannot be used: {error}"))
             }
-            (Err(error), _) => Err(error),
+            (Err(error), _) => Err(error.to_string()),
         };
         match read {
             Ok(text) => self.set(name, &Given::Text(&text), origin),
@@ -420,7 +422,8 @@ fn without_quotes<C: Table>(text: &str, offset: usize) -> Option<(usize, String)
     let start = text.get(..offset)?.rfind('\n').map_or(0, |newline| newline + 1);
     let line = text.get(start..)?.lines().next()?;
     let (name, value) = line.split_once('=')?;
-    let (key, value) = (table::key::<C>(&setting_name(name.trim()))?, value.trim_start());
+    let key = table::key::<C>(&setting_name(name.trim()))?;
+    let value = value.trim_start();
     let is_bare = key.field.is_text() && !value.starts_with(['"', '\'', '[', '{']);
     let value_start = start + line.len() - value.len();
     let name = key.name;
@@ -467,12 +470,15 @@ fn closest_setting<C: Table>(name: &str) -> Option<&'static str> {
 }
 
 fn settings_and_earlier<C: Table>() -> impl Iterator<Item = &'static str> {
-    let earlier = earlier::names().filter(|_| C::HAS_EARLIER_NAMES);
-    table::keys::<C>().map(|key| key.name).chain(earlier)
+    let mut names = Vec::from_iter(table::keys::<C>().map(|key| key.name));
+    if C::HAS_EARLIER_NAMES {
+        names.extend(earlier::names());
+    }
+    names.into_iter()
 }
 
 fn earlier_key<C: Table>(name: &str) -> Option<&'static earlier::EarlierKey> {
-    earlier::key(name).filter(|_| C::HAS_EARLIER_NAMES)
+    if C::HAS_EARLIER_NAMES { earlier::key(name) } else { None }
 }
 
 fn closest_to(name: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
@@ -492,7 +498,7 @@ fn is_ignored(name: &str, value: &str) -> bool {
         || name.contains("_service_port")
         || name
             .split_once("_port_")
-            .is_some_and(|(_, rest)| rest.starts_with(|it: char| it.is_ascii_digit()))
+            .is_some_and(|(_, rest)| rest.starts_with(|letter: char| letter.is_ascii_digit()))
         || (name.ends_with("_port") && value.starts_with("tcp://"))
 }
 

@@ -64,10 +64,12 @@ fn raise_periods(config: &mut Config, findings: &mut Findings) {
 /// Accepts `http://host[:port][/path][?query]`. Errors do not quote the URL.
 fn check_url(url: &str) -> Result<(), &'static str> {
     let form = "is not a URL: use `http://host:port/path`";
-    let rest = url.strip_prefix("http://").ok_or(match url.starts_with("https://") {
-        true => "must start with `http://`: TLS is not supported",
-        false => form,
-    })?;
+    let wrong_scheme = if url.starts_with("https://") {
+        "must start with `http://`: TLS is not supported"
+    } else {
+        form
+    };
+    let rest = url.strip_prefix("http://").ok_or(wrong_scheme)?;
     let is_plain = rest.chars().all(|c| c.is_ascii_graphic() && !matches!(c, '#' | '<' | '>'));
     let authority = rest.split(['/', '?']).next().unwrap_or_default();
     if authority.contains('@') {

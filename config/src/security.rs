@@ -68,7 +68,11 @@ macro_rules! tls_settings {
                     admin_clients: self.admin_tls_auth_clients,
                     backend: files(
                         "backend_tls",
-                        [&self.backend_tls_ca_file, &self.backend_tls_cert_file, &self.backend_tls_key_file],
+                        [
+                            &self.backend_tls_ca_file,
+                            &self.backend_tls_cert_file,
+                            &self.backend_tls_key_file,
+                        ],
                     ),
                     is_for_backends: self.backend_tls,
                     backend_name: self.backend_tls_server_name.clone(),
@@ -76,7 +80,11 @@ macro_rules! tls_settings {
                     ignores_backend_names: !self.backend_tls_verify_name,
                     coordinator: files(
                         "coordinator_tls",
-                        [&self.coordinator_tls_ca_file, &self.coordinator_tls_cert_file, &self.coordinator_tls_key_file],
+                        [
+                            &self.coordinator_tls_ca_file,
+                            &self.coordinator_tls_cert_file,
+                            &self.coordinator_tls_key_file,
+                        ],
                     ),
                     is_for_coordinators: self.coordinator_tls,
                 }

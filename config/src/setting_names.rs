@@ -11,7 +11,7 @@ pub struct SettingNames {
     pub client_password: &'static str,
     /// The password of the admin API of a proxy.
     pub admin_password: &'static str,
-    /// That password in the settings of a dashboard.
+    /// The password of the admin API of the proxies, in the settings of a dashboard.
     pub proxy_password: &'static str,
     /// The logins for the page of a dashboard.
     pub users: &'static str,

@@ -11,7 +11,8 @@ use crate::value::Shown;
 pub fn default_file<C: Table>() -> String {
     let mut config = C::default();
     let mut file = C::HEAD.to_owned();
-    let common = ("The settings that most people need", C::COMMON.iter().filter_map(|it| key(it)));
+    let common =
+        ("The settings that most people need", C::COMMON.iter().filter_map(|name| key(name)));
     let others = C::sections().iter().map(|section| {
         let keys = section.keys.iter().filter(|key| !C::COMMON.contains(&key.name));
         (section.title, keys.collect())

@@ -65,7 +65,8 @@ fn ends_in_comment(start: &str, is_ini: bool) -> bool {
     if is_ini {
         return start.trim_start().starts_with(['#', ';']);
     }
-    let (mut quote, mut letters) = (None, start.chars());
+    let mut quote = None;
+    let mut letters = start.chars();
     let mut before = ' ';
     while let Some(letter) = letters.next() {
         match (quote, letter) {

@@ -28,7 +28,7 @@ impl Peer {
     pub const SENTINEL: Self = Self { port: 26379, ..Self::SERVER };
     /// The port of a proxy for clients.
     pub const PROXY: Self = Self { port: 19000, ..Self::SERVER };
-    /// The same with TLS.
+    /// The port of a proxy for clients with TLS.
     pub(crate) const TLS_PROXY: Self = Self { port: 19443, ..Self::SERVER };
     /// The admin API of a proxy.
     pub const ADMIN: Self = Self { port: 11080, schemes: &["http"] };
@@ -90,9 +90,10 @@ impl Peer {
     pub fn listen_addr(self, text: &str) -> Result<String, AddrError> {
         let place = self.without_scheme(text)?;
         let place = place.strip_prefix('*').filter(|rest| rest.starts_with(':')).unwrap_or(place);
-        match is_number(place) {
-            true => self.completed(&format!(":{place}"), "127.0.0.1"),
-            false => self.completed(place, "0.0.0.0"),
+        if is_number(place) {
+            self.completed(&format!(":{place}"), "127.0.0.1")
+        } else {
+            self.completed(place, "0.0.0.0")
         }
     }
 
@@ -104,22 +105,28 @@ impl Peer {
     pub fn addrs(self, text: &str) -> Result<String, AddrError> {
         let mut items: Vec<&str> = addr_items(text).collect();
         let mut root = "";
-        if let Some(last) = items.last_mut().filter(|_| self.port == Self::ZOOKEEPER.port) {
+        if self.port == Self::ZOOKEEPER.port
+            && let Some(last) = items.last_mut()
+        {
             let place = self.without_scheme(last)?;
             (*last, root) = place.split_at(place.find('/').unwrap_or(place.len()));
         }
-        let parse = |item| match self.port == Self::ETCD.port {
-            true => Ok(self.secure_addr(item)?.replace(addr::TLS_SCHEME, "https://")),
-            false => self.addr(item),
+        let parse = |item| {
+            if self.port == Self::ETCD.port {
+                Ok(self.secure_addr(item)?.replace(addr::TLS_SCHEME, "https://"))
+            } else {
+                self.addr(item)
+            }
         };
         let addrs = items.into_iter().map(parse).collect::<Result<Vec<_>, _>>()?;
-        match addrs.is_empty() {
-            true => Err(AddrError::Form { text: text.to_owned() }),
-            false => Ok(addrs.join(",") + root),
+        if addrs.is_empty() {
+            Err(AddrError::Form { text: text.to_owned() })
+        } else {
+            Ok(addrs.join(",") + root)
         }
     }
 
-    /// The same kind of server, whose usual port is that of `addr`.
+    /// This kind of server, but with the port of `addr` as its usual port.
     pub(crate) fn like(self, addr: &str) -> Self {
         Self { port: addr::port(addr).unwrap_or(self.port), ..self }
     }
@@ -129,7 +136,7 @@ impl Peer {
         self.schemes.iter().chain(&["tcp"]).any(|known| known.eq_ignore_ascii_case(scheme))
     }
 
-    /// The same for such a server with TLS.
+    /// Whether this is the scheme of such a server with TLS: a plain scheme followed by `s`.
     pub(crate) fn has_tls_scheme(self, scheme: &str) -> bool {
         scheme.strip_suffix(['s', 'S']).is_some_and(|plain| self.has_scheme(plain))
     }

@@ -68,7 +68,7 @@ pub fn parse_duration_in(text: &str, bare: Duration) -> Result<Duration, String>
         .ok_or_else(|| format!("cannot be `{text}`: the maximum is one year, `8760h`"))
 }
 
-/// The same without the limit of one year.
+/// Like [`parse_duration_in`], but without the limit of one year.
 ///
 /// # Errors
 /// When the text is not a duration.
@@ -89,7 +89,8 @@ fn nanoseconds(text: &str, bare: u128) -> Result<u128, &'static str> {
             "this can be hours and minutes, or minutes and seconds: write `1h30m` or `1m30s`",
         );
     }
-    let (mut total, mut rest) = (0_u128, text);
+    let mut total = 0_u128;
+    let mut rest = text;
     loop {
         let (number, unit, next) = first_term(rest);
         let scale = match unit {
@@ -117,7 +118,7 @@ pub fn parse_size(text: &str) -> Result<usize, String> {
         return Err(refused(COMMA));
     }
     let (number, unit, rest) = first_term(unquoted(text));
-    let scale = scale_of(unit, SIZE_UNITS).filter(|_| rest.is_empty());
+    let scale = if rest.is_empty() { scale_of(unit, SIZE_UNITS) } else { None };
     let bytes = scale.and_then(|scale| scaled(number, scale)).ok_or_else(|| refused(FORM))?;
     usize::try_from(bytes).map_err(|_| refused("it is too large"))
 }
@@ -138,12 +139,12 @@ pub fn parse_count<T: TryFrom<u128>>(text: &str) -> Result<T, String> {
     }
     let (number, unit, rest) = first_term(plain);
     let has_factor = ["k", "m"].iter().any(|factor| unit.eq_ignore_ascii_case(factor));
-    Err(match has_factor && !number.is_empty() && rest.is_empty() {
-        true => {
-            format!("cannot be `{text}`: `{unit}` can be based on 1000 or 1024, write all digits")
-        }
-        false => format!("must be a non-negative integer like 16, not `{text}`"),
-    })
+    if has_factor && !number.is_empty() && rest.is_empty() {
+        return Err(format!(
+            "cannot be `{text}`: `{unit}` can be based on 1000 or 1024, write all digits"
+        ));
+    }
+    Err(format!("must be a non-negative integer like 16, not `{text}`"))
 }
 
 /// Formats a duration with the largest unit that gives an integer.
@@ -186,7 +187,8 @@ fn scaled(number: &str, scale: u128) -> Option<u128> {
         Some((whole, "")) => (whole, "0"),
         Some(parts) => parts,
     };
-    let ((whole, _), (fraction, length)) = (digits(whole)?, digits(fraction)?);
+    let (whole, _) = digits(whole)?;
+    let (fraction, length) = digits(fraction)?;
     let from_fraction = fraction.checked_mul(scale)? / 10_u128.checked_pow(length)?;
     whole.checked_mul(scale)?.checked_add(from_fraction)
 }

@@ -12,7 +12,7 @@ pub const HASH_PREFIX: &str = "$argon2";
 pub enum UserRole {
     /// See everything.
     Viewer,
-    /// Also change the product.
+    /// See everything, and change the product.
     Operator,
 }
 
@@ -44,7 +44,9 @@ impl FromStr for User {
     /// Errors do not quote the text, because it contains a password.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let mut parts = text.splitn(3, ':');
-        let (name, role, password) = (parts.next(), parts.next(), parts.next());
+        let name = parts.next();
+        let role = parts.next();
+        let password = parts.next();
         let role = match role {
             Some("viewer") => UserRole::Viewer,
             Some("operator") => UserRole::Operator,
@@ -58,9 +60,8 @@ impl FromStr for User {
             (Some(name), Some(password)) if is_name(name) && !password.is_empty() => {
                 Ok(Self { name: name.to_owned(), role, password: Secret::new(password) })
             }
-            _ => Err(
-                "needs a name (letters, digits, `.`, `_`, `-`, `@`) and a password: `name:operator:password`",
-            ),
+            _ => Err("needs a name (letters, digits, `.`, `_`, `-`, `@`) and a password: \
+                 `name:operator:password`"),
         }
     }
 }

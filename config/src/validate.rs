@@ -78,7 +78,7 @@ impl Findings {
         }
     }
 
-    /// The same for a setting that may be empty.
+    /// Like [`Self::parse_addr`], but for a setting that may be empty.
     pub(crate) fn parse_optional_addr(
         &mut self,
         key: &'static str,
@@ -164,16 +164,17 @@ fn check_names(config: &Config, findings: &mut Findings) {
 
 fn check_addresses(config: &mut Config, findings: &mut Findings) {
     if !config.is_tls_only() || config.tls_listen.is_empty() {
-        findings.parse_addr("proxy_addr", &mut config.proxy_addr, |it| Peer::PROXY.listen_addr(it));
+        findings
+            .parse_addr("proxy_addr", &mut config.proxy_addr, |text| Peer::PROXY.listen_addr(text));
     }
     if config.proxy_addr == config.tls_listen && !config.tls_listen.ends_with(":0") {
         config.proxy_addr.clear();
     }
-    findings.parse_addr("admin_addr", &mut config.admin_addr, |it| Peer::ADMIN.listen_addr(it));
-    let (proxy, admin) =
-        (Peer::PROXY.like(config.listen_addr()), Peer::ADMIN.like(&config.admin_addr));
-    findings.parse_optional_addr("host_proxy", &mut config.host_proxy, |it| proxy.addr(it));
-    findings.parse_optional_addr("host_admin", &mut config.host_admin, |it| admin.addr(it));
+    findings.parse_addr("admin_addr", &mut config.admin_addr, |text| Peer::ADMIN.listen_addr(text));
+    let proxy = Peer::PROXY.like(config.listen_addr());
+    let admin = Peer::ADMIN.like(&config.admin_addr);
+    findings.parse_optional_addr("host_proxy", &mut config.host_proxy, |text| proxy.addr(text));
+    findings.parse_optional_addr("host_admin", &mut config.host_admin, |text| admin.addr(text));
     for (key, addr) in [("proxy_addr", &config.proxy_addr), ("tls_listen", &config.tls_listen)] {
         let is_same = *addr == config.admin_addr && !addr.ends_with(":0") && !addr.is_empty();
         findings.require(!is_same, "admin_addr", || format!("must differ from `{key}`"));
@@ -196,8 +197,8 @@ fn check_addresses(config: &mut Config, findings: &mut Findings) {
 }
 
 fn check_cluster(config: &Config, findings: &mut Findings) {
-    if let Err(rule) = datacenters::check(&config.cluster_datacenters) {
-        findings.require(false, "cluster_datacenters", || rule);
+    if let Err(error) = datacenters::check(&config.cluster_datacenters) {
+        findings.require(false, "cluster_datacenters", || error.to_string());
     }
     let is_useless =
         config.cluster_reads == ClusterReads::Datacenter && config.proxy_datacenter.is_empty();

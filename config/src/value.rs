@@ -7,7 +7,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::choices::{Choice, CoordinatorName, StoreName};
+use crate::backend_url::BackendUrlError;
+use crate::choices::{Choice, CoordinatorName, StoreName, UnknownChoice};
 use crate::secret::Secret;
 use crate::state_path::StatePath;
 use crate::table::{Field, Table, keys};
@@ -22,6 +23,30 @@ use crate::words::{list_items, parse_switch, unquoted};
 /// The advice for a setting of a dashboard in the file of a proxy.
 pub(crate) const FOR_DASHBOARDS: &str =
     "For the file of a dashboard, use `keyway dashboard --config` or `keyway check --dashboard`";
+
+/// Why a value does not fit its setting. The text follows the name of the setting.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ValueError {
+    /// The value has another type. `found` names that type, or quotes an untyped word.
+    #[error("must be {expected}, not {found}")]
+    WrongType { expected: String, found: String },
+    /// The parser of counts, sizes, durations or booleans has refused the value with this text.
+    #[error("{0}")]
+    Syntax(String),
+    #[error("cannot be `{0}`: it is too large")]
+    TooLarge(String),
+    #[error("cannot be used: user {position} {reason}")]
+    User { position: usize, reason: &'static str },
+    #[error("cannot be used: server {position}: {reason}")]
+    Server { position: usize, reason: BackendUrlError },
+    #[error(transparent)]
+    Choice(#[from] UnknownChoice),
+    /// A proxy refuses the value, but a dashboard would accept it.
+    #[error("{0}. {FOR_DASHBOARDS}")]
+    OnlyForDashboards(Box<Self>),
+    #[error("cannot be `{0}`: use `tcp4`, `tcp6` or `tcp`, and set `unix_socket`")]
+    UnixProtocol(String),
+}
 
 /// A value from a source.
 pub(crate) enum Given<'a> {
@@ -61,7 +86,7 @@ pub(crate) enum Shown {
 
 impl<C> Field<C> {
     /// Parses a value and stores it in the field.
-    pub(crate) fn store(&self, config: &mut C, given: &Given<'_>) -> Result<(), String> {
+    pub(crate) fn store(&self, config: &mut C, given: &Given<'_>) -> Result<(), ValueError> {
         match self {
             Self::Text(field) | Self::Url(field) => *field(config) = name(given)?.to_owned(),
             Self::List(field) => *field(config) = joined(given)?,
@@ -220,20 +245,20 @@ pub(crate) fn has_secrets<C: Table>(config: &C) -> bool {
 }
 
 impl Given<'_> {
-    fn refused(&self, expected: &str) -> String {
-        let kind = match self {
-            Self::Word(word) => return format!("must be {expected}, not `{word}`"),
+    fn refused(&self, expected: &str) -> ValueError {
+        let found = match self {
+            Self::Word(word) => &format!("`{word}`"),
             Self::Text(_) => "a string",
             Self::Number(_) => "a number",
             Self::Switch(_) => "a boolean",
             Self::Texts(_) => "a list",
-            Self::Other(kind) => kind,
+            Self::Other(kind) => *kind,
         };
-        format!("must be {expected}, not {kind}")
+        ValueError::WrongType { expected: expected.to_owned(), found: found.to_owned() }
     }
 }
 
-pub(crate) fn text<'a>(given: &Given<'a>) -> Result<&'a str, String> {
+pub(crate) fn text<'a>(given: &Given<'a>) -> Result<&'a str, ValueError> {
     match given {
         Given::Word(text) | Given::Text(text) => Ok(text),
         Given::Number(_) | Given::Switch(_) | Given::Texts(_) | Given::Other(_) => {
@@ -243,54 +268,55 @@ pub(crate) fn text<'a>(given: &Given<'a>) -> Result<&'a str, String> {
 }
 
 /// A text that may be a number without quotes.
-fn name<'a>(given: &Given<'a>) -> Result<&'a str, String> {
+fn name<'a>(given: &Given<'a>) -> Result<&'a str, ValueError> {
     if let Given::Number(number) = given { Ok(number) } else { text(given) }
 }
 
 /// The text of a value that is not a list.
-fn scalar<'a>(given: &Given<'a>, expected: &str) -> Result<&'a str, String> {
+fn scalar<'a>(given: &Given<'a>, expected: &str) -> Result<&'a str, ValueError> {
     match given {
         Given::Word(text) | Given::Text(text) | Given::Number(text) => Ok(text),
         Given::Switch(_) | Given::Texts(_) | Given::Other(_) => Err(given.refused(expected)),
     }
 }
 
-fn count(given: &Given<'_>) -> Result<usize, String> {
-    parse_count(scalar(given, "a non-negative integer like 16")?)
+fn count(given: &Given<'_>) -> Result<usize, ValueError> {
+    parse_count(scalar(given, "a non-negative integer like 16")?).map_err(ValueError::Syntax)
 }
 
 /// A duration as a multiple of `unit`, which is also the unit of a number.
-fn multiple<T: TryFrom<u128>>(given: &Given<'_>, unit: Duration) -> Result<T, String> {
+fn multiple<T: TryFrom<u128>>(given: &Given<'_>, unit: Duration) -> Result<T, ValueError> {
     let text = scalar(given, "an integer or a duration like \"10ms\"")?;
     parse_count(text).or_else(|_| {
         // Rounded up, because 0 has a meaning of its own.
-        let count = parse_duration_in(text, unit)?.as_nanos().div_ceil(unit.as_nanos());
-        T::try_from(count).map_err(|_| format!("cannot be `{text}`: it is too large"))
+        let duration = parse_duration_in(text, unit).map_err(ValueError::Syntax)?;
+        let count = duration.as_nanos().div_ceil(unit.as_nanos());
+        T::try_from(count).map_err(|_| ValueError::TooLarge(text.to_owned()))
     })
 }
 
-fn microseconds(given: &Given<'_>) -> Result<i64, String> {
+fn microseconds(given: &Given<'_>) -> Result<i64, ValueError> {
     let negative = name(given).ok().and_then(|text| unquoted(text).parse().ok());
     let negative = negative.filter(|number| *number < 0);
     negative.map_or_else(|| multiple(given, Duration::from_micros(1)), Ok)
 }
 
-fn size(given: &Given<'_>) -> Result<usize, String> {
-    parse_size(scalar(given, "a size like \"64mb\"")?)
+fn size(given: &Given<'_>) -> Result<usize, ValueError> {
+    parse_size(scalar(given, "a size like \"64mb\"")?).map_err(ValueError::Syntax)
 }
 
-fn period(given: &Given<'_>) -> Result<Duration, String> {
-    parse_duration(scalar(given, "a duration like \"30s\"")?)
+fn period(given: &Given<'_>) -> Result<Duration, ValueError> {
+    parse_duration(scalar(given, "a duration like \"30s\"")?).map_err(ValueError::Syntax)
 }
 
-fn switch(given: &Given<'_>) -> Result<bool, String> {
+fn switch(given: &Given<'_>) -> Result<bool, ValueError> {
     if let Given::Switch(switch) = given {
         return Ok(*switch);
     }
-    parse_switch(scalar(given, "true or false")?)
+    parse_switch(scalar(given, "true or false")?).map_err(ValueError::Syntax)
 }
 
-fn joined(given: &Given<'_>) -> Result<String, String> {
+fn joined(given: &Given<'_>) -> Result<String, ValueError> {
     if let Given::Texts(texts) = given {
         Ok(texts.join(","))
     } else {
@@ -299,7 +325,7 @@ fn joined(given: &Given<'_>) -> Result<String, String> {
 }
 
 /// Errors identify a user by its position, because the text contains a password.
-fn users(given: &Given<'_>) -> Result<Users, String> {
+fn users(given: &Given<'_>) -> Result<Users, ValueError> {
     let mut texts: Vec<String> = Vec::new();
     for text in list(given, list_items, "[\"alice:operator:password\"]")? {
         // Commas also separate the parameters of a hash.
@@ -309,16 +335,16 @@ fn users(given: &Given<'_>) -> Result<Users, String> {
         }
     }
     let read = |(index, text): (usize, String)| {
-        text.parse().map_err(|error| format!("cannot be used: user {} {error}", index + 1))
+        text.parse().map_err(|reason| ValueError::User { position: index + 1, reason })
     };
     texts.into_iter().enumerate().map(read).collect()
 }
 
 /// Errors identify a server by its position, because its URL may contain a password.
-fn servers(given: &Given<'_>) -> Result<Servers, String> {
+fn servers(given: &Given<'_>) -> Result<Servers, ValueError> {
     let texts = list(given, addr_items, "[\"10.0.0.1:6379\"]")?;
     let read = |(index, text): (usize, &str)| {
-        text.parse().map_err(|error| format!("cannot be used: server {}: {error}", index + 1))
+        text.parse().map_err(|reason| ValueError::Server { position: index + 1, reason })
     };
     texts.into_iter().enumerate().map(read).collect()
 }
@@ -328,7 +354,7 @@ fn list<'a, I: Iterator<Item = &'a str>>(
     given: &Given<'a>,
     items: impl FnOnce(&'a str) -> I,
     example: &str,
-) -> Result<Vec<&'a str>, String> {
+) -> Result<Vec<&'a str>, ValueError> {
     match given {
         Given::Word(text) | Given::Text(text) => Ok(items(text).collect()),
         Given::Texts(texts) => Ok(texts.clone()),
@@ -338,25 +364,23 @@ fn list<'a, I: Iterator<Item = &'a str>>(
     }
 }
 
-fn choice<C: Choice>(given: &Given<'_>) -> Result<C, String> {
+fn choice<C: Choice>(given: &Given<'_>) -> Result<C, ValueError> {
     match given {
-        Given::Switch(switch) => C::parse(&switch.to_string()),
-        _ => C::parse(name(given)?),
+        Given::Switch(switch) => Ok(C::parse(&switch.to_string())?),
+        _ => Ok(C::parse(name(given)?)?),
     }
 }
 
-fn coordinator_name(given: &Given<'_>) -> Result<CoordinatorName, String> {
+fn coordinator_name(given: &Given<'_>) -> Result<CoordinatorName, ValueError> {
     choice(given).map_err(|error| match choice::<StoreName>(given) {
-        Ok(_) => format!("{error}. {FOR_DASHBOARDS}"),
+        Ok(_) => ValueError::OnlyForDashboards(Box::new(error)),
         Err(_) => error,
     })
 }
 
-fn proto_type<C: Choice>(given: &Given<'_>) -> Result<C, String> {
+fn proto_type<C: Choice>(given: &Given<'_>) -> Result<C, ValueError> {
     match text(given)? {
-        word @ ("unix" | "unixpacket") => {
-            Err(format!("cannot be `{word}`: use `tcp4`, `tcp6` or `tcp`, and set `unix_socket`"))
-        }
+        word @ ("unix" | "unixpacket") => Err(ValueError::UnixProtocol(word.to_owned())),
         _ => choice(given),
     }
 }

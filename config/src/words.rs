@@ -38,8 +38,9 @@ pub fn plain_word(text: &str) -> String {
 /// Removes white space and a pair of quotes around a text.
 pub(crate) fn unquoted(text: &str) -> &str {
     let text = text.trim();
-    let within =
-        |quote| text.strip_prefix(quote)?.strip_suffix(quote).filter(|it| !it.contains(quote));
+    let within = |quote| {
+        text.strip_prefix(quote)?.strip_suffix(quote).filter(|inner| !inner.contains(quote))
+    };
     within('"').or_else(|| within('\'')).map_or(text, str::trim)
 }
 

@@ -24,13 +24,13 @@ const CLIENTS_DEFAULT: usize = 10_000;
 /// The settings of both parts of `keyway serve`.
 #[derive(Clone, Debug)]
 pub struct Served {
-    /// Those of the proxy.
+    /// The settings of the proxy.
     pub proxy: Config,
-    /// Those of the dashboard.
+    /// The settings of the dashboard.
     pub dashboard: DashboardConfig,
 }
 
-/// See the module.
+/// Builds the settings of a proxy and of a dashboard from the same sources.
 #[derive(Debug)]
 pub struct ServeLoader {
     plain: Loader<ServeConfig>,
@@ -161,7 +161,7 @@ impl ServeLoader {
         dashboard.state("admin_addr", "dashboard_listen", &plain.dashboard_listen);
         for (name, addrs) in [("etcd", &plain.etcd), ("zookeeper", &plain.zookeeper)]
             .into_iter()
-            .filter(|it| !it.1.is_empty())
+            .filter(|(_, addrs)| !addrs.is_empty())
         {
             dashboard.state("coordinator_name", name, name);
             dashboard.state("coordinator_addr", name, addrs);
@@ -174,7 +174,8 @@ impl ServeLoader {
             share_certificate(&mut proxy, &mut dashboard);
         }
         check_parts(&mut proxy, &dashboard.config);
-        let (proxy, dashboard) = (proxy.finish()?, dashboard.finish()?);
+        let proxy = proxy.finish()?;
+        let dashboard = dashboard.finish()?;
         warnings.extend(proxy.warnings.into_iter().chain(dashboard.warnings));
         let mut config = Served { proxy: proxy.config, dashboard: dashboard.config };
         for logins in [&mut config.proxy.server_logins, &mut config.dashboard.server_logins] {
@@ -182,7 +183,8 @@ impl ServeLoader {
                 config.proxy.servers.iter().filter(|url| !url.password.is_empty()).cloned(),
             );
         }
-        let (users, password) = (&mut config.dashboard.users, config.proxy.admin_auth.clone());
+        let users = &mut config.dashboard.users;
+        let password = config.proxy.admin_auth.clone();
         if !password.is_empty() && users.iter().all(|user| user.name != ADMIN_USER) {
             users.push(User { name: ADMIN_USER.to_owned(), role: UserRole::Operator, password });
         }
@@ -224,7 +226,8 @@ fn share_certificate(proxy: &mut Loader, dashboard: &mut Loader<DashboardConfig>
 
 /// Refuses settings with which the proxy would not belong to its dashboard.
 fn check_parts(proxy: &mut Loader, dashboard: &DashboardConfig) {
-    let (config, mut findings) = (&proxy.config, crate::Findings::default());
+    let config = &proxy.config;
+    let mut findings = crate::Findings::default();
     for (key, is_met) in [
         ("cluster", config.cluster.is_empty()),
         ("dashboards", config.dashboards.is_empty()),
@@ -245,7 +248,7 @@ fn check_parts(proxy: &mut Loader, dashboard: &DashboardConfig) {
 
 impl<C: Table + PartialEq> Loader<C> {
     fn given(&self, key: &str) -> Option<Origin> {
-        self.origins.0.get(key).filter(|_| !self.emptied.contains(key)).cloned()
+        if self.emptied.contains(key) { None } else { self.origins.0.get(key).cloned() }
     }
 
     fn set_default(&mut self, key: &str, value: &str) {
@@ -256,11 +259,14 @@ impl<C: Table + PartialEq> Loader<C> {
 
     /// Sets a setting to the value of the plain one, unless that is empty.
     fn state(&mut self, key: &str, plain: &str, value: &str) {
-        let (before, given) = (self.config.clone(), self.given(key));
+        let before = self.config.clone();
+        let given = self.given(key);
         if !value.is_empty() {
             self.set(key, &Given::Text(value), Origin::Default);
         }
-        if let Some(origin) = given.filter(|_| self.config != before) {
+        if let Some(origin) = given
+            && self.config != before
+        {
             self.problems.push(Problem {
                 origin,
                 text: format!("`{key}` contradicts `{plain}`: remove one of them"),
