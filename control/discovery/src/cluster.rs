@@ -49,10 +49,10 @@ const QUERY_PERIOD_MIN: Duration = Duration::from_millis(500);
 /// The time between two queries without a reason.
 const QUERY_PERIOD: Duration = Duration::from_secs(10);
 
-/// The same after a query without an answer, and while slots have no owner.
+/// The time until the next query after one without an answer, and while slots have no owner.
 const RETRY_PERIOD: Duration = Duration::from_secs(1);
 
-/// The same if reads depend on the state of the replicas.
+/// The time between two queries if reads depend on the state of the replicas.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// How long requests in flight to a replaced primary may delay the new one.
@@ -145,8 +145,9 @@ impl ClusterWatch {
                     }
                     apply(&topology, changes, &query).await;
                     // ORDER: otherwise subscribers would count both primaries of a failover for its slots.
-                    let by_id =
-                        groups.iter().filter_map(|it| it.id.clone().zip(it.primary.clone()));
+                    let by_id = groups
+                        .iter()
+                        .filter_map(|group| group.id.clone().zip(group.primary.clone()));
                     shared.redirects.set_primaries(by_id.collect());
                 }
                 sleep_until(started + QUERY_PERIOD_MIN).await;
@@ -211,7 +212,8 @@ impl Query {
     fn new(settings: Arc<Settings>, log: Logger) -> Self {
         let nodes = settings.config.cluster.iter();
         let configured = nodes.filter_map(|node| node.addr.parse().ok()).collect();
-        let (known, primaries) = (Vec::new(), Vec::new());
+        let known = Vec::new();
+        let primaries = Vec::new();
         Self { settings, configured, known, primaries, epoch: None, accepted: Instant::now(), log }
     }
 
@@ -219,7 +221,8 @@ impl Query {
     async fn run(&mut self) -> Option<Vec<Group>> {
         let others = self.configured.iter().filter(|addr| !self.known.contains(addr));
         let all: Vec<BackendAddr> = self.known.iter().chain(others).cloned().collect();
-        let (mut answered, mut older) = (Vec::new(), None::<View>);
+        let mut answered = Vec::new();
+        let mut older = None::<View>;
         for addr in all {
             match within(ANSWER_TIMEOUT, self.ask(&addr)).await {
                 Ok(Some(view)) if self.is_current(&addr, &view) => return Some(self.accept(view)),
@@ -233,14 +236,15 @@ impl Query {
                         "error" => %error);
                     // The next query begins with another one.
                     let position = self.known.iter().position(|known| *known == addr);
-                    position.into_iter().for_each(|position| {
+                    if let Some(position) = position {
                         let last = self.known.remove(position);
                         self.known.push(last);
-                    });
+                    }
                 }
             }
         }
-        if let Some(older) = older.filter(|_| self.is_replaced(&answered))
+        if let Some(older) = older
+            && self.is_replaced(&answered)
             && let Some(view) = self.ask_majority(&older).await
         {
             info!(self.log, "the cluster was created again with a lower epoch, using its slots";
@@ -285,7 +289,7 @@ impl Query {
             views.extend(within(ANSWER_TIMEOUT, self.ask(addr)).await.ok().flatten());
         }
         let is_majority = 2 * views.len() > older.primaries().count();
-        views.into_iter().max_by_key(|view| view.epoch).filter(|_| is_majority)
+        if is_majority { views.into_iter().max_by_key(|view| view.epoch) } else { None }
     }
 
     /// Returns the view of a node. `None` if it is not usable.
@@ -311,13 +315,17 @@ impl Query {
             let databases = count_databases(&mut client, limit).await?;
             self.settings.cluster_databases.get_or_init(|| databases);
         }
-        Ok(groups.filter(|_| has_others).map(|groups| View { groups, epoch }))
+        if !has_others {
+            return Ok(None);
+        }
+        Ok(groups.map(|groups| View { groups, epoch }))
     }
 }
 
 /// The number of databases of a node, at most `limit`. Only Valkey 9 and later can have more than one.
 async fn count_databases(client: &mut RedisClient, limit: usize) -> Result<usize, ClientError> {
-    let (mut exists, mut missing) = (0, limit);
+    let mut exists = 0;
+    let mut missing = limit;
     while exists + 1 < missing {
         // One request is sufficient for most clusters.
         let database = if exists == 0 { 1 } else { exists.midpoint(missing) };

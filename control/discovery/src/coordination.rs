@@ -29,7 +29,8 @@ pub(crate) fn connect_by(kind: Kind, addrs: String, auth: Secret, timeouts: Time
         return Rc::new(move || connector(timeouts));
     }
     Rc::new(move || {
-        let (addrs, auth) = (addrs.clone(), auth.clone());
+        let addrs = addrs.clone();
+        let auth = auth.clone();
         Box::pin(async move {
             let credentials = Some(auth.expose()).filter(|auth| !auth.is_empty());
             connect(kind, &addrs, credentials, timeouts).await

@@ -114,7 +114,8 @@ impl JodisRegistration {
             call: CALL_TIMEOUT,
             session: session.unwrap_or(SESSION_TIMEOUT),
         };
-        let (addrs, auth) = (config.jodis_addr.clone(), config.jodis_auth.clone());
+        let addrs = config.jodis_addr.clone();
+        let auth = config.jodis_auth.clone();
         let deps = Dependencies {
             kind,
             addrs: config.jodis_addr.clone(),

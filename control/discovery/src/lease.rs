@@ -103,7 +103,8 @@ impl LeaseTerms {
             session_timeout: Duration::from_millis(form.session_timeout_ms)
                 .max(SESSION_TIMEOUT_MIN),
         };
-        if form.grantors.as_ref().is_some_and(|one| one.dashboards.len() > DASHBOARDS_MAX) {
+        if form.grantors.as_ref().is_some_and(|grantors| grantors.dashboards.len() > DASHBOARDS_MAX)
+        {
             return Err(format!("more than {DASHBOARDS_MAX} dashboards"));
         }
         Ok(Self { source, grantors: form.grantors.clone(), granted_until: None })
@@ -204,7 +205,8 @@ impl ProxyLease {
         });
         let mut state = self.tenure.states.subscribe();
         let adopted = async {
-            while !self.tenure.adopt(terms.grantors.as_ref())? {
+            let grantors = terms.grantors.as_ref();
+            while !self.tenure.adopt(grantors).map_err(|error| error.to_string())? {
                 // The sender lives as long as this handle.
                 let _ = state.changed().await;
             }
@@ -307,9 +309,10 @@ impl LeaseTask {
 
     async fn connect(&self, source: &LeaseSource) -> Arc<dyn Coordinator> {
         let config = &self.shared.settings.config;
-        let auth = match config.jodis_auth.is_empty() {
-            true => config.coordinator_auth.clone(),
-            false => config.jodis_auth.clone(),
+        let auth = if config.jodis_auth.is_empty() {
+            config.coordinator_auth.clone()
+        } else {
+            config.jodis_auth.clone()
         };
         let session = source.session_timeout;
         let timeouts = Timeouts { connect: session, call: session / 2, session };
@@ -332,7 +335,8 @@ impl LeaseTask {
                 sleep(RETRY_DELAY).await;
                 continue;
             }
-            let (lifetime, permissions) = (Lifetime::Session, Permissions::File);
+            let lifetime = Lifetime::Session;
+            let permissions = Permissions::File;
             let created =
                 session.create_sequential(&source.directory, "", "", lifetime, permissions).await;
             match created {

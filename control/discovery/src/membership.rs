@@ -92,9 +92,11 @@ pub struct MemberDependencies {
 /// Opens sessions with the coordinator in the settings.
 #[must_use]
 pub fn connect_to_product(config: &Config) -> Connect {
-    let (defaults, session) = (Timeouts::default(), config.coordinator_session_timeout);
+    let defaults = Timeouts::default();
+    let session = config.coordinator_session_timeout;
     let timeouts = Timeouts { session, call: defaults.call.min(session / 2), ..defaults };
-    let (addrs, auth) = (config.coordinator_addr.clone(), config.coordinator_auth.clone());
+    let addrs = config.coordinator_addr.clone();
+    let auth = config.coordinator_auth.clone();
     connect_by(kind_of(config), addrs, auth, timeouts)
 }
 
@@ -111,7 +113,8 @@ impl Membership {
     /// The product's name, the proxy's id or its address cannot be part of a path.
     pub fn start(deps: MemberDependencies) -> Result<Self, CoordinatorError> {
         let shared = &deps.shared;
-        let (config, lifecycle) = (&shared.settings.config, Arc::clone(&shared.lifecycle));
+        let config = &shared.settings.config;
+        let lifecycle = Arc::clone(&shared.lifecycle);
         let status = Arc::new(MembershipStatus::new(config, lifecycle, deps.log.clone()));
         let (leave, must_leave) = watch::channel(false);
         let task = MembershipTask::new(deps, Arc::clone(&status), must_leave)?;

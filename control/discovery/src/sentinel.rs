@@ -83,7 +83,8 @@ struct PrimariesFound {
     primaries: Primaries,
 }
 
-/// See the module.
+/// Follows the Redis Sentinels of the product, and switches to the new primary of a group without
+/// waiting for a dashboard.
 pub struct SentinelActor {
     settings: Arc<Settings>,
     losses: Arc<PrimaryLosses>,
@@ -100,8 +101,10 @@ impl SentinelActor {
     /// An actor that watches no Sentinel yet.
     #[must_use]
     pub fn new(shared: &Shared, topology: Addr<TopologyActor>, log: Logger) -> Self {
-        let (servers, primaries) = (Vec::new(), Primaries::new());
-        let (settings, losses) = (Arc::clone(&shared.settings), Arc::clone(&shared.primary_losses));
+        let servers = Vec::new();
+        let primaries = Primaries::new();
+        let settings = Arc::clone(&shared.settings);
+        let losses = Arc::clone(&shared.primary_losses);
         Self { settings, losses, topology, servers, watch: None, watches: 0, primaries, log }
     }
 
@@ -158,7 +161,8 @@ impl Handler<QuerySentinels> for SentinelActor {
     type Result = ResponseFuture<WatchedSentinels>;
 
     fn handle(&mut self, _: QuerySentinels, _ctx: &mut Self::Context) -> Self::Result {
-        let (servers, primaries) = (self.servers.clone(), self.primaries.clone());
+        let servers = self.servers.clone();
+        let primaries = self.primaries.clone();
         let table = self.topology.send(QuerySlots);
         Box::pin(async move {
             // Without an answer the proxy is stopping.

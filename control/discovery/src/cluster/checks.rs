@@ -33,10 +33,11 @@ const STAY_FACTOR: u32 = 2;
 /// The part of a new measurement in the latency is one of this number.
 const LATENCY_WEIGHT: u32 = 8;
 
-/// The same for a lower measurement. A single slow answer, such as the first one, must not count for long.
+/// Replaces [`LATENCY_WEIGHT`] for a measurement below the latency. A single slow answer, such as
+/// the first one, must not count for long.
 const LOWER_LATENCY_WEIGHT: u32 = 2;
 
-/// See the module.
+/// Checks all nodes of a Redis Cluster, so that reads use only suitable replicas.
 pub(super) struct Checks {
     shared: Arc<Shared>,
     nodes: BTreeMap<BackendAddr, Node>,
@@ -72,7 +73,8 @@ impl Checks {
             let replicas = group.replicas.iter().map(|addr| (addr, false));
             for (addr, is_primary) in group.primary.iter().map(|addr| (addr, true)).chain(replicas)
             {
-                let (mut node, addr) = (self.nodes.remove(addr).unwrap_or_default(), addr.clone());
+                let mut node = self.nodes.remove(addr).unwrap_or_default();
+                let addr = addr.clone();
                 let settings = Arc::clone(&self.shared.settings);
                 running.spawn(async move {
                     node.check(&settings, &addr, is_primary).await;

@@ -51,7 +51,8 @@ fn are_ports_unique(groups: &[Value], asked: &BackendAddr) -> bool {
     let nodes = groups.iter().filter_map(|group| field(group, "nodes")?.as_array()).flatten();
     let mut ips = BTreeMap::new();
     nodes.filter(|node| field(node, "health").and_then(Value::as_str) != Some("fail")).all(|node| {
-        let (port, ip) = (port_of(node, asked), field(node, "ip").and_then(Value::as_str));
+        let port = port_of(node, asked);
+        let ip = field(node, "ip").and_then(Value::as_str);
         *ips.entry(port).or_insert(ip) == ip
     })
 }
@@ -59,7 +60,12 @@ fn are_ports_unique(groups: &[Value], asked: &BackendAddr) -> bool {
 /// The port of a node for connections like that to `asked`. Behind a tunnel, a node does not know that they have TLS.
 fn port_of(node: &Value, asked: &BackendAddr) -> Option<i64> {
     let port = |name| field(node, name).and_then(Value::as_integer).filter(|port| *port > 0);
-    port("tls-port").filter(|_| net::socket::uses_tls(asked)).or_else(|| port("port"))
+    if let Some(tls_port) = port("tls-port")
+        && net::socket::uses_tls(asked)
+    {
+        return Some(tls_port);
+    }
+    port("port")
 }
 
 /// An entry of CLUSTER SLOTS.
@@ -100,7 +106,9 @@ fn groups_of(
     asked: &BackendAddr,
     are_ports_unique: bool,
 ) -> Option<Vec<Group>> {
-    let (mut groups, mut replicas, mut zones) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let mut groups = Vec::new();
+    let mut replicas = Vec::new();
+    let mut zones = BTreeMap::new();
     for node in field(value, "nodes")?.as_array()? {
         let text = |name| field(node, name).and_then(Value::as_str);
         let host = match text("endpoint") {

@@ -33,8 +33,10 @@ pub(super) struct Readers {
 impl Readers {
     /// The nodes for one slot of this primary.
     pub(super) fn of(&self, primary: &BackendAddr, slot: SlotId) -> &[Vec<BackendAddr>] {
-        let nodes = self.by_primary.get(primary).filter(|_| !self.migrating.contains(&slot));
-        nodes.map_or(&[], Vec::as_slice)
+        if self.migrating.contains(&slot) {
+            return &[];
+        }
+        self.by_primary.get(primary).map_or(&[], Vec::as_slice)
     }
 }
 

@@ -55,7 +55,8 @@ impl ReplicaWatches {
     /// Watches the replicas of these groups, and no others.
     pub(super) fn follow(&mut self, shared: &Shared, groups: &[Group]) {
         let mut primaries = BTreeMap::new();
-        for (group, primary) in groups.iter().filter_map(|it| Some((it, it.primary.as_ref()?))) {
+        for group in groups {
+            let Some(primary) = &group.primary else { continue };
             primaries.extend(group.replicas.iter().map(|replica| (replica, primary)));
         }
         self.0.retain(|replica, watch| primaries.get(replica) == Some(&&watch.primary));
@@ -72,7 +73,8 @@ impl ReplicaWatches {
 
 impl Watch {
     fn start(shared: &Shared, primary: &BackendAddr, replica: &BackendAddr) -> Self {
-        let (lease, is_linked) = (shared.replica_leases.of(replica), Rc::default());
+        let lease = shared.replica_leases.of(replica);
+        let is_linked = Rc::default();
         let nodes = [primary, replica].map(|addr| Node { addr: addr.clone(), client: None });
         let settings = Arc::clone(&shared.settings);
         let task = net::spawn(watch(settings, nodes, Arc::clone(&lease), Rc::clone(&is_linked)));

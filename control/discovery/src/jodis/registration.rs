@@ -75,7 +75,8 @@ fn judge(node: Option<&Node>, data: &[u8], has_claimed: bool) -> Finding {
     let Some(node) = node else {
         return Finding::Missing;
     };
-    let (version, is_same) = (node.stat.version, node.data == data);
+    let version = node.stat.version;
+    let is_same = node.data == data;
     if node.stat.is_ours {
         return if is_same { Finding::Correct } else { Finding::Overwritten(version) };
     }
@@ -86,7 +87,7 @@ fn judge(node: Option<&Node>, data: &[u8], has_claimed: bool) -> Finding {
     Finding::Taken
 }
 
-/// See the module.
+/// The task that keeps the proxy's node for Jodis clients in the coordinator.
 pub(super) struct RegistrationTask {
     path: NodePath,
     data: Vec<u8>,
@@ -109,7 +110,9 @@ impl RegistrationTask {
         deps: Dependencies,
         stay: watch::Receiver<Stay>,
     ) -> Self {
-        let (kind, addrs, lifecycle) = (deps.kind, deps.addrs.clone(), Arc::clone(&deps.lifecycle));
+        let kind = deps.kind;
+        let addrs = deps.addrs.clone();
+        let lifecycle = Arc::clone(&deps.lifecycle);
         let status = RegistrationStatus::new(kind, addrs, path.clone(), &record.addr, lifecycle);
         Self {
             path,

@@ -42,14 +42,16 @@ impl Trouble {
             Self::Denied => "check `jodis_auth` and the owner of the nodes",
             Self::Failing => "check the coordinator",
             Self::TokenTaken => {
-                "clients see only one of them; the token is computed from the product, the listeners' \
-                 addresses and the machine's network interfaces: one of these must differ"
+                "clients see only one of them; the token is computed from the product, the \
+                 listeners' addresses and the machine's network interfaces: one of these must \
+                 differ"
             }
         }
     }
 }
 
-/// See the module.
+/// The status of the registration for Jodis clients. Its task writes it, and the admin server
+/// reads it.
 pub(super) struct RegistrationStatus {
     kind: Kind,
     addrs: String,

@@ -22,7 +22,8 @@ pub(super) async fn extend(tenure: &Tenure) {
         let mut pause = EXTENSION_PERIOD;
         if let Some(grantors) = tenure.needed_grantors() {
             let http = http.get_or_insert_with(|| HttpClient::new(CONNECT_TIMEOUT));
-            let (sent, length) = (Instant::now(), Duration::from_millis(grantors.grant_ms));
+            let sent = Instant::now();
+            let length = Duration::from_millis(grantors.grant_ms);
             if is_granted(http, &grantors, length / 4).await {
                 tenure.note_grant(&grantors, sent);
                 pause = pause.max(length / 10);
@@ -37,7 +38,8 @@ pub(super) async fn extend(tenure: &Tenure) {
 async fn is_granted(http: &HttpClient, grantors: &Grantors, limit: Duration) -> bool {
     let mut answers = JoinSet::new();
     for dashboard in &grantors.dashboards {
-        let (dashboard, http) = (dashboard.clone(), http.clone());
+        let dashboard = dashboard.clone();
+        let http = http.clone();
         answers.spawn_local(async move { dashboard.extend(&http, limit).await });
     }
     let mut missing = majority(grantors.dashboards.len());

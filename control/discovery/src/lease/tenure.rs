@@ -18,7 +18,13 @@ use tokio::time::Instant;
 
 use super::LeaseState;
 
-/// See the module.
+/// An order that names older dashboards than those that the proxy already uses.
+#[derive(Debug, thiserror::Error)]
+#[error("a newer order has arrived")]
+pub(super) struct OutdatedOrder;
+
+/// Tracks when a lease ends: with its session or with the last grant of the dashboards, whichever
+/// is later.
 pub(super) struct Tenure {
     shared: Arc<Shared>,
     parts: Mutex<Parts>,
@@ -74,11 +80,11 @@ impl Tenure {
     }
 
     /// Uses these dashboards from now on. False if the proxy has no lease, or needs a session for the change.
-    pub(super) fn adopt(&self, grantors: Option<&Grantors>) -> Result<bool, String> {
+    pub(super) fn adopt(&self, grantors: Option<&Grantors>) -> Result<bool, OutdatedOrder> {
         let mut parts = self.parts();
         let number = grantors.map_or(parts.number, |grantors| grantors.number);
         if number < parts.number {
-            return Err("a newer order has arrived".to_owned());
+            return Err(OutdatedOrder);
         }
         let is_same = parts.has(grantors);
         // INVARIANT E-4.
@@ -140,7 +146,7 @@ impl Tenure {
         let parts = self.parts();
         let is_late = |(expiry, timeout)| Instant::now() + timeout / 2 >= expiry;
         let is_needed = parts.is_running() && parts.session.is_none_or(is_late);
-        parts.grantors.as_ref().filter(|_| is_needed).cloned()
+        if is_needed { parts.grantors.clone() } else { None }
     }
 
     /// A majority of these dashboards has confirmed requests that were sent at this time.
@@ -171,8 +177,11 @@ impl Tenure {
         }
         match state {
             LeaseState::Granted => {
-                warn!(self.log, "the coordinator gives no lease: the dashboards extend the last one";
-                    "reason" => &parts.reason);
+                warn!(
+                    self.log,
+                    "the coordinator gives no lease: the dashboards extend the last one";
+                    "reason" => &parts.reason
+                );
             }
             LeaseState::Missing(reason) => {
                 warn!(self.log, "the proxy has no lease: if it has had one, requests wait";

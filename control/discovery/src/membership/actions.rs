@@ -46,7 +46,8 @@ impl Scope {
 
     /// The valid slots between two numbers.
     fn range(from: i32, to: i32) -> Self {
-        let (from, to) = (from.max(0), to.min(KEY_SPACE.last_slot().into()));
+        let from = from.max(0);
+        let to = to.min(KEY_SPACE.last_slot().into());
         match (u16::try_from(from), u16::try_from(to)) {
             (Ok(from), Ok(to)) if from <= to => Self::Slots(from..=to),
             _ => Self::Nothing,
@@ -94,8 +95,10 @@ pub(super) struct WaitingAction {
 
 impl WaitingAction {
     pub(super) fn new(name: String, action: &Action) -> Self {
-        let (scope, kind) = (Scope::of(&action.event), kind_of(&action.event));
-        let (seen, since) = (SystemTime::now(), Instant::now());
+        let scope = Scope::of(&action.event);
+        let kind = kind_of(&action.event);
+        let seen = SystemTime::now();
+        let since = Instant::now();
         Self { name, scope, kind, seen, since, addressee: Addressee::This }
     }
 

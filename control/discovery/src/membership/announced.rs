@@ -51,8 +51,12 @@ impl MemberSlots {
                 && *status != SlotStatus::Migrate
                 && let Some(source) = route.source.take()
             {
-                warn!(self.deps.log, "the slot's node says that it migrates, but no action does: its \
-                    source serves it"; "slot" => reading.slot.number());
+                warn!(
+                    self.deps.log,
+                    "the slot's node says that it migrates, but no action does: its source \
+                     serves it";
+                    "slot" => reading.slot.number()
+                );
                 let is_locked = *status == SlotStatus::PreMigrate;
                 *route = SlotAssignment::primary_only(source.addr, source.group);
                 route.is_locked = is_locked;

@@ -39,8 +39,8 @@ impl fmt::Display for Difference {
         let Self { route, nodes } = self;
         write!(
             f,
-            "requests go to {route}, but the nodes say {nodes}, and no action announced that: other \
-             proxies may use either; repeat the operation in the dashboard"
+            "requests go to {route}, but the nodes say {nodes}, and no action announced that: \
+             other proxies may use either; repeat the operation in the dashboard"
         )
     }
 }

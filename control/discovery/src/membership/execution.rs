@@ -225,7 +225,11 @@ impl MembershipTask {
 
 impl WaitingAction {
     fn report(&self, answered_after: Option<Duration>) -> ActionReport {
-        let (sequence, kind, seen) = (self.name.clone(), self.kind, self.seen);
-        ActionReport { sequence, kind, seen, answered_after }
+        ActionReport {
+            sequence: self.name.clone(),
+            kind: self.kind,
+            seen: self.seen,
+            answered_after,
+        }
     }
 }

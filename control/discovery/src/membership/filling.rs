@@ -100,7 +100,8 @@ impl MemberSlots {
     async fn apply(&mut self, readings: Vec<Reading>, reason: Reason<'_>) -> Result<bool, ()> {
         let Some(table) = self.table().await else { return Err(()) };
         let is_all = matches!(reason, Reason::GoingOnline);
-        let (mut changes, mut faults) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut faults = Vec::new();
         for reading in readings {
             let was = table.assignment(reading.slot);
             let assignment = self.next_assignment(&reading, was, reason);

@@ -134,7 +134,8 @@ pub(super) async fn read_actions(
         .retry_until_ok(async |coordinator| {
             let mut read = Vec::new();
             let work = |(sequence, name): (Sequence, String)| {
-                let (coordinator, path) = (coordinator.clone(), paths.action(&name));
+                let coordinator = coordinator.clone();
+                let path = paths.action(&name);
                 async move {
                     let path = path?;
                     let action = match coordinator.read(&path).await {

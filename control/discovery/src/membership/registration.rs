@@ -215,7 +215,8 @@ impl MembershipTask {
     /// `has_fence` shows whether the fence may still exist.
     pub(super) async fn deregister(&mut self, session: &Session) {
         let log = self.deps.log.clone();
-        let (path, fence) = (self.node_path.clone(), self.fence_path.clone());
+        let path = self.node_path.clone();
+        let fence = self.fence_path.clone();
         let deregistered = async {
             if self.has_fence {
                 delete(session, &fence).await?;
@@ -240,8 +241,12 @@ impl MembershipTask {
 
 /// Logs that the fence remains, and what to do about it.
 pub(super) fn warn_about_fence(log: &slog::Logger, fence: &NodePath) {
-    warn!(log, "the coordinator does not answer, the fence remains: dashboards refuse changes while it \
-        exists; the next run of this proxy deletes it, or delete it manually"; "fence" => %fence);
+    warn!(
+        log,
+        "the coordinator does not answer, the fence remains: dashboards refuse changes while it \
+         exists; the next run of this proxy deletes it, or delete it manually";
+        "fence" => %fence
+    );
 }
 
 /// Deletes a node. Repeats failed attempts until the session ends.

@@ -148,7 +148,10 @@ pub(super) fn primary_of(group: i32, servers: Option<&[Server]>) -> Result<Backe
     let bad = || Fault::BadAddr(group, primary.addr.clone());
     // Codis' servers split addresses at the first colon, so they cannot use IPv6 addresses.
     let is_plain = primary.addr.matches(':').count() == 1;
-    primary.addr.parse().ok().filter(|_| is_plain).ok_or_else(bad)
+    if !is_plain {
+        return Err(bad());
+    }
+    primary.addr.parse().map_err(|_| bad())
 }
 
 /// The number of a valid group, which is never negative.

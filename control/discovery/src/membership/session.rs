@@ -19,7 +19,7 @@ pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How often the lease is renewed. Every answer of the coordinator extends the session.
 const LEASE_PERIOD: Duration = Duration::from_millis(200);
 
-/// See the module.
+/// A session with the coordinator, whose calls are retried until they succeed.
 pub(super) struct Session {
     pub(super) coordinator: Arc<dyn Coordinator>,
     pub(super) status: Arc<MembershipStatus>,

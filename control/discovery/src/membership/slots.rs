@@ -36,7 +36,8 @@ pub(super) struct SlotNotes {
     pub(super) is_locked: bool,
 }
 
-/// See the module.
+/// Reads the nodes of the product's slots and fills the slots. It keeps the state that is not part
+/// of their assignments.
 pub(super) struct MemberSlots {
     pub(super) deps: Rc<MemberDependencies>,
     pub(super) paths: Paths,
@@ -54,7 +55,8 @@ impl MemberSlots {
         paths: Paths,
         status: Arc<MembershipStatus>,
     ) -> Self {
-        let (notes, held_until) = (BTreeMap::new(), BTreeMap::new());
+        let notes = BTreeMap::new();
+        let held_until = BTreeMap::new();
         Self { deps, paths, status, notes, held_until, comparisons: Comparisons::begin() }
     }
 

@@ -37,7 +37,7 @@ pub(super) enum AlarmSubject {
 /// The problem of each slot, and when it was first seen.
 type SlotAlarms<T> = BTreeMap<SlotId, (T, SystemTime)>;
 
-/// See the module.
+/// The status of the membership. Its task writes it, and the admin server reads it.
 pub(super) struct MembershipStatus {
     state: Mutex<State>,
     lifecycle: Arc<Lifecycle>,
@@ -86,7 +86,9 @@ impl MembershipStatus {
             alarms: Vec::new(),
             alarm_count: 0,
         };
-        let (alarms, faults, differences) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let alarms = BTreeMap::new();
+        let faults = BTreeMap::new();
+        let differences = BTreeMap::new();
         let state = Mutex::new(State { report, alarms, faults, differences });
         Self { state, lifecycle, log }
     }
@@ -96,7 +98,11 @@ impl MembershipStatus {
     }
 
     pub(super) fn begin_session(&self, timeout: Duration) {
-        info!(self.log, "session with the coordinator"; "timeout" => config::duration_text(timeout));
+        info!(
+            self.log,
+            "session with the coordinator";
+            "timeout" => config::duration_text(timeout)
+        );
         let report = &mut self.state().report;
         report.contact = Contact::Connected;
         report.session_since = Some(SystemTime::now());
@@ -179,7 +185,8 @@ impl MembershipStatus {
         known: &mut SlotAlarms<T>,
         found: impl IntoIterator<Item = (SlotId, Option<T>)>,
     ) {
-        let (mut new, mut cleared) = (BTreeMap::new(), Vec::new());
+        let mut new = BTreeMap::new();
+        let mut cleared = Vec::new();
         for (slot, cause) in found {
             let Some(cause) = cause else {
                 if known.remove(&slot).is_some() {

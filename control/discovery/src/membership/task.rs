@@ -67,8 +67,8 @@ const SERVING_WITHOUT_SESSION: &str = "the session with the coordinator is over:
     prevents dashboards from changing the routes";
 
 /// The alarm while there is no session and requests wait.
-const LOCKED_WITHOUT_SESSION: &str = "the session with the coordinator is over: the slots are locked \
-    until the proxy has registered again";
+const LOCKED_WITHOUT_SESSION: &str = "the session with the coordinator is over: the slots are \
+    locked until the proxy has registered again";
 
 /// How an incarnation ends.
 pub(super) enum End {
@@ -87,7 +87,8 @@ pub(super) enum End {
     },
 }
 
-/// See the module.
+/// Keeps a session with the coordinator, registers the proxy, and serves the product while the
+/// proxy is online.
 pub(super) struct MembershipTask {
     pub(super) deps: Rc<MemberDependencies>,
     pub(super) paths: Paths,
@@ -132,7 +133,8 @@ impl MembershipTask {
             Topology::Codis1 | Topology::Codis2 | Topology::Codis3 => Family::Codis,
         };
         let paths = Paths::new(family, &config.product_name)?;
-        let (node_path, fence_path) = (paths.proxy(&config.proxy_id)?, paths.fence(&deps.addr)?);
+        let node_path = paths.proxy(&config.proxy_id)?;
+        let fence_path = paths.fence(&deps.addr)?;
         // INVARIANT L-1.
         deps.shared.lease.end();
         let deps = Rc::new(deps);
@@ -252,7 +254,8 @@ impl MembershipTask {
         let mut events = session.coordinator.session();
         let mut leave = self.leave.clone();
         let shared = Arc::clone(&self.deps.shared);
-        let (status, has_lease) = (Arc::clone(&self.status), Rc::clone(&self.has_lease));
+        let status = Arc::clone(&self.status);
+        let has_lease = Rc::clone(&self.has_lease);
         let connection =
             follow_connection(session.coordinator.session(), status, &shared.lease, has_lease);
         let state = tokio::select! {
@@ -293,7 +296,8 @@ impl MembershipTask {
         }
         let (state, state_changes) = watch::channel(me.state);
         let lifecycle = &Arc::clone(&self.deps.shared).lifecycle;
-        let (node_path, log) = (self.node_path.clone(), self.deps.log.clone());
+        let node_path = self.node_path.clone();
+        let log = self.deps.log.clone();
         tokio::select! {
             biased;
             end = follow_own_node(session, &node_path, state, lifecycle, &log) => end,

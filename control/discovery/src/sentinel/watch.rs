@@ -193,7 +193,8 @@ async fn subscribe(
 async fn query(context: Rc<WatchContext>, trigger: Arc<Notify>) {
     loop {
         trigger.notified().await;
-        let (mut queries, mut successes) = (0, 0);
+        let mut queries = 0;
+        let mut successes = 0;
         while queries < QUERIES_MAX && successes < SUCCESSES_REQUIRED {
             let started = Instant::now();
             queries += 1;
@@ -216,7 +217,8 @@ async fn query(context: Rc<WatchContext>, trigger: Arc<Notify>) {
 async fn query_all(context: &WatchContext) -> bool {
     let mut queries = JoinSet::new();
     for sentinel in &context.servers {
-        let (sentinel, settings) = (sentinel.clone(), Arc::clone(&context.settings));
+        let sentinel = sentinel.clone();
+        let settings = Arc::clone(&context.settings);
         queries.spawn(async move {
             let query = requests::descriptions(&sentinel, &settings.config);
             within(ANSWER_TIMEOUT, query).await

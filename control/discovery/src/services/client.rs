@@ -74,6 +74,19 @@ enum Progress {
     Complete,
 }
 
+/// Why there is no connection to the management server.
+#[derive(Debug, thiserror::Error)]
+enum ConnectionError {
+    #[error("{}", first_cause(.0))]
+    Connect(#[from] tonic::transport::Error),
+    #[error("{}: {}", .0.code(), .0.message())]
+    Stream(Status),
+    #[error("the server has closed the stream")]
+    Closed,
+    #[error("the server does not read subscriptions")]
+    NotReading,
+}
+
 struct Client {
     view: View,
     services: watch::Sender<Services>,
@@ -93,7 +106,7 @@ pub(super) async fn follow(
     loop {
         let started = Instant::now();
         if let Err(error) = client.connect(&server).await {
-            client.report_lost(&server, &error);
+            client.report_lost(&server, &error.to_string());
         }
         if started.elapsed() >= STABLE_AFTER {
             backoff.reset();
@@ -104,16 +117,15 @@ pub(super) async fn follow(
 
 impl Client {
     /// Connects and applies all updates, until the connection is lost. Returns the reason.
-    async fn connect(&mut self, server: &ManagementServer) -> Result<(), String> {
+    async fn connect(&mut self, server: &ManagementServer) -> Result<(), ConnectionError> {
         let (idle, interval, retries) = KEEPALIVE;
-        let endpoint = Endpoint::from_shared(format!("http://{}", server.endpoint));
-        let endpoint = endpoint.map_err(|error| text(&error))?;
+        let endpoint = Endpoint::from_shared(format!("http://{}", server.endpoint))?;
         let endpoint = endpoint
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_keepalive(Some(idle))
             .tcp_keepalive_interval(Some(interval))
             .tcp_keepalive_retries(Some(retries));
-        let channel = endpoint.connect().await.map_err(|error| text(&error))?;
+        let channel = endpoint.connect().await?;
         let client = Grpc::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         self.view.begin();
         let mut streams = Streams::open(&client, server);
@@ -127,8 +139,13 @@ impl Client {
             };
             tokio::select! {
                 Some(update) = streams.updates.recv() => {
-                    if matches!((&update, progress), (Update::Dependencies(_), Progress::Silent(_))) {
-                        info!(self.log, "connected to the management server"; "server" => &server.endpoint);
+                    let was_silent = matches!(progress, Progress::Silent(_));
+                    if was_silent && matches!(update, Update::Dependencies(_)) {
+                        info!(
+                            self.log,
+                            "connected to the management server";
+                            "server" => &server.endpoint
+                        );
                         self.is_reported = false;
                         progress = Progress::Partial(Instant::now() + COMPLETE_AFTER);
                     }
@@ -136,8 +153,8 @@ impl Client {
                 }
                 Some(ended) = streams.tasks.join_next() => {
                     return Err(match ended {
-                        Ok(Err(status)) => format!("{}: {}", status.code(), status.message()),
-                        Ok(Ok(())) | Err(_) => "the server has closed the stream".to_owned(),
+                        Ok(Err(status)) => ConnectionError::Stream(status),
+                        Ok(Ok(())) | Err(_) => ConnectionError::Closed,
                     });
                 }
                 () = next => progress = self.advance(progress, server),
@@ -154,21 +171,29 @@ impl Client {
     /// Called at the time of the progress.
     fn advance(&mut self, progress: Progress, server: &ManagementServer) -> Progress {
         if matches!(progress, Progress::Silent(_)) {
-            warn!(self.log, "the management server sends no services, so all stay as they are: check \
-                `instance.belong`"; "server" => &server.endpoint, "belong" => &server.belong);
+            warn!(
+                self.log,
+                "the management server sends no services, so all stay as they are: check \
+                 `instance.belong`";
+                "server" => &server.endpoint, "belong" => &server.belong
+            );
         } else {
             self.view.retire();
         }
         Progress::Complete
     }
 
-    fn apply(&mut self, update: Update, streams: &Streams) -> Result<(), String> {
+    fn apply(&mut self, update: Update, streams: &Streams) -> Result<(), ConnectionError> {
         match update {
             Update::Dependencies(response) => {
                 let (subscription, ignored) = self.view.depend(response);
                 if !ignored.is_empty() {
-                    warn!(self.log, "services ignored: there are too many, or their names are empty or too \
-                        long"; "services" => ignored.len());
+                    warn!(
+                        self.log,
+                        "services ignored: there are too many, or their names are empty or too \
+                         long";
+                        "services" => ignored.len()
+                    );
                 }
                 return streams.subscribe(subscription);
             }
@@ -182,8 +207,11 @@ impl Client {
             }
             Update::Endpoints(response) => {
                 if let Err(error) = self.view.move_to(&response) {
-                    warn!(self.log, "invalid server of a service ignored"; "service" => response.svc_name,
-                        "error" => %error);
+                    warn!(
+                        self.log,
+                        "invalid server of a service ignored";
+                        "service" => response.svc_name, "error" => %error
+                    );
                 }
             }
         }
@@ -195,8 +223,12 @@ impl Client {
         if std::mem::replace(&mut self.is_reported, true) {
             debug!(self.log, "still not connected to the management server"; "error" => error);
         } else {
-            warn!(self.log, "not connected to the management server, retrying: all services stay as they are";
-                "server" => &server.endpoint, "error" => error);
+            warn!(
+                self.log,
+                "not connected to the management server, retrying: all services stay as they \
+                 are";
+                "server" => &server.endpoint, "error" => error
+            );
         }
     }
 }
@@ -232,13 +264,13 @@ impl Streams {
         Self { tasks, updates, configs, endpoints }
     }
 
-    fn subscribe(&self, subscription: Subscription) -> Result<(), String> {
+    fn subscribe(&self, subscription: Subscription) -> Result<(), ConnectionError> {
         if subscription == Subscription::default() {
             return Ok(());
         }
         let sent = self.configs.try_send(subscription.clone());
         sent.and_then(|()| self.endpoints.try_send(subscription))
-            .map_err(|_| "the server does not read subscriptions".to_owned())
+            .map_err(|_| ConnectionError::NotReading)
     }
 }
 
@@ -250,8 +282,9 @@ async fn receive<Q: Message + 'static, T: Message + Default + 'static>(
     updates: Sender<Update>,
     update: fn(T) -> Update,
 ) -> Result<(), Status> {
-    client.ready().await.map_err(|error| Status::unavailable(text(&error)))?;
-    let (path, codec) = (PathAndQuery::from_static(path), ProstCodec::default());
+    client.ready().await.map_err(|error| Status::unavailable(first_cause(&error)))?;
+    let path = PathAndQuery::from_static(path);
+    let codec = ProstCodec::default();
     let mut stream = client.streaming(Request::new(requests), path, codec).await?.into_inner();
     while let Some(message) = stream.message().await? {
         if updates.send(update(message)).await.is_err() {
@@ -262,7 +295,7 @@ async fn receive<Q: Message + 'static, T: Message + Default + 'static>(
 }
 
 /// The first cause of an error. Those above only say that the connection has failed.
-fn text(error: &dyn Error) -> String {
+fn first_cause(error: &dyn Error) -> String {
     let mut cause = error;
     while let Some(source) = cause.source() {
         cause = source;

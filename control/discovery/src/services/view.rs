@@ -26,11 +26,11 @@ const ENDPOINTS_MAX: usize = 4096;
 /// The names whose settings and servers have to be subscribed or unsubscribed.
 pub(super) type Subscriptions = wire::Subscription;
 
-/// See the module.
+/// What the management server has sent so far, from which complete services are built.
 #[derive(Debug, Default)]
 pub(super) struct View {
     entries: BTreeMap<String, Entry>,
-    /// Those of the services that the server has not named yet.
+    /// The last known servers of the services that the server has not named yet.
     last_servers: LastServers,
 }
 
@@ -45,7 +45,7 @@ struct Entry {
     are_all_removed: bool,
     /// Whether the server has named the service since the last connection.
     is_named: bool,
-    /// The same for its servers.
+    /// Whether the server has sent the endpoints of the service since the last connection.
     has_endpoints: bool,
 }
 
@@ -128,7 +128,7 @@ impl View {
                 Err(error) => result = Err(error),
             }
         }
-        for removed in response.removed.iter().filter_map(|it| endpoint_of(it).ok()) {
+        for removed in response.removed.iter().filter_map(|sent| endpoint_of(sent).ok()) {
             entry.endpoints.retain(|endpoint| endpoint.address != removed.address);
         }
         if !entry.endpoints.is_empty() {
@@ -143,7 +143,10 @@ impl View {
     /// All complete services.
     pub(super) fn services(&self) -> Services {
         let complete = self.entries.iter().filter_map(|(name, entry)| {
-            let config = entry.config.clone().filter(|_| !entry.used.is_empty())?;
+            if entry.used.is_empty() {
+                return None;
+            }
+            let config = entry.config.clone()?;
             let has_none = entry.are_all_removed && config.protocol == Protocol::Tcp;
             let endpoints = if has_none { Vec::new() } else { entry.used.clone() };
             Some((name.clone(), Service { name: name.clone(), config, endpoints }))

@@ -108,7 +108,7 @@ pub struct Listener {
     pub connection_limit: u32,
 }
 
-/// The same fields as `google.protobuf.Duration`.
+/// A duration with the fields of `google.protobuf.Duration`.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct Duration {
     #[prost(int64, tag = "1")]
