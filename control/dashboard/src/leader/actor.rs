@@ -6,7 +6,7 @@
 //! | `QueryOverview` | HTTP server | returns the product and its state, or the leader's address |
 //! | `actor/questions.rs` | HTTP server | the leader answers questions about keys, load and safety |
 //! | `GrantLease`    | HTTP server | extends the lease of a proxy, in every role              |
-//! | `QueryGrant`    | HTTP server | returns the time since then                              |
+//! | `QueryGrant`    | HTTP server | returns the time since a lease was extended            |
 //! | `Reload`        | HTTP server | the leader begins a new term, and reads the product again |
 //! | `Resign`        | wiring      | the process stops: its session ends, so another dashboard can lead at once |
 //!
@@ -51,8 +51,9 @@ use crate::order::{Order, OrderResult};
 use crate::product::Refusal;
 use crate::settings::DashboardSettings;
 
-/// How long a request waits for the result of an election: an order, and a question.
+/// How long an order waits for the result of an election.
 const ORDER_PATIENCE: Duration = Duration::from_secs(10);
+/// How long a question waits for the result of an election.
 const QUESTION_PATIENCE: Duration = Duration::from_secs(1);
 
 /// How long a process that stops waits for the end of its session.
@@ -82,8 +83,8 @@ pub struct Execute {
 #[rtype(result = "DashboardRole")]
 pub struct QueryOverview;
 
-/// Ends the session of this dashboard before the process stops. So another one can lead at once, and none waits for its
-/// answers.
+/// Ends the session of this dashboard before the process stops. Another dashboard can then lead at once, and
+/// nobody waits for answers from this one.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Resign;
@@ -93,7 +94,7 @@ pub struct Resign;
 #[rtype(result = "()")]
 pub struct Reload;
 
-/// Extends the lease of the proxy with this token. False: this process stops.
+/// Extends the lease of the proxy with this token. Returns false if this process is stopping.
 #[derive(Message)]
 #[rtype(result = "bool")]
 pub struct GrantLease(pub String);
@@ -120,9 +121,11 @@ struct State {
     /// Notified when the role changes.
     changed: Notify,
     is_stopping: Cell<bool>,
-    /// Notified when the process stops, and when its session has ended.
+    /// Notified when the process begins to stop.
     stopping: Notify,
+    /// Notified when the session of the stopping process has ended.
     stopped: Notify,
+    /// The number of orders that are being executed.
     orders: Cell<usize>,
     grants: Rc<Grants>,
     log: Logger,
@@ -214,7 +217,7 @@ impl Handler<Execute> for DashboardActor {
                 .await;
             state.orders.set(state.orders.get() - 1);
             match done {
-                // Its earlier steps stay.
+                // The steps that the order has already made are not undone.
                 Err(DashboardError::NoLeader) => Err(DashboardError::Unfinished(
                     "this dashboard has stopped leading during the request".to_owned(),
                 )),
@@ -279,7 +282,7 @@ impl Handler<Reload> for DashboardActor {
     type Result = ();
 
     fn handle(&mut self, _: Reload, _: &mut Self::Context) {
-        // The next leader reads it: this dashboard, or another one.
+        // The next leader reads the product: this dashboard, or another one.
         if let Current::Leading(leader) = &*self.0.current.borrow() {
             leader.control.resign();
         }
@@ -303,15 +306,15 @@ impl State {
 
     /// Waits until an election has ended, or the time is over.
     async fn wait_for_leader(&self, patience: Duration) {
-        let is_open = || match &*self.current.borrow() {
+        let is_undecided = || match &*self.current.borrow() {
             Current::Searching(_) => true,
             Current::Leading(leader) => leader.control.has_resigned(),
             Current::Following(leader) => self.is_own(leader),
         };
         let elected = async {
-            while is_open() {
+            while is_undecided() {
                 let changed = self.changed.notified();
-                if is_open() {
+                if is_undecided() {
                     changed.await;
                 }
             }
@@ -319,7 +322,8 @@ impl State {
         let _ = timeout(patience, elected).await;
     }
 
-    /// Whether a leader is an earlier process or session of this dashboard. It answers no requests.
+    /// Whether a leader is an earlier process or session of this dashboard. Such a leader answers no
+    /// requests.
     fn is_own(&self, leader: &Dashboard) -> bool {
         leader.admin_addr == self.settings.model.admin_addr
     }
@@ -421,7 +425,7 @@ impl State {
             Leader::begin(settings, store, proxies, source, &self.standby, &self.log).await?;
         let control = Rc::clone(&leader.control);
         self.change_to(Current::Leading(leader));
-        // The order to stop may have come while it read the product.
+        // The order to stop may have come while the leader read the product.
         if self.is_stopping.get() {
             control.resign();
         }

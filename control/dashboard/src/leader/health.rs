@@ -25,15 +25,16 @@ use crate::problem::Problem;
 use crate::product::fitness::expiring;
 
 const PERIOD: Duration = Duration::from_secs(3);
-/// A store that needs longer for a write is a problem.
+/// A store that needs more than this time for a write is a problem.
 const SLOW: Duration = Duration::from_secs(5);
-/// While so many run, none is missed: an upgrade may start an additional one for a while.
+/// While this many dashboards run, none is reported as missing, because an upgrade may start an additional
+/// one for a while.
 const DASHBOARDS_WANTED: usize = 3;
 
 /// Watches what the next failover depends on: the other dashboards, the members of the
 /// coordinator, and space in the store.
 ///
-/// It lives as long as the process, so a new leader misses the old one.
+/// It lives as long as the process, so a new leader notices that the old leader is missing.
 pub(crate) struct Health {
     place: Place,
     running: RefCell<BTreeMap<String, Dashboard>>,
@@ -99,7 +100,7 @@ impl Health {
             .collect()
     }
 
-    /// The models of the running dashboards, that of this one first.
+    /// The models of the running dashboards, beginning with the model of this dashboard.
     pub(crate) fn models(&self, own: &Dashboard) -> Vec<Dashboard> {
         let running = self.running.borrow();
         let others = running.values().filter(|one| one.admin_addr != own.admin_addr);
@@ -117,7 +118,7 @@ impl Health {
         self.running.replace(now);
     }
 
-    /// Checks until it is aborted.
+    /// Checks the members, their certificates, the store and the dashboards, until the task is aborted.
     pub(crate) async fn run(self: Rc<Self>, control: Rc<Control>) {
         self.members.take();
         self.store_fault.take();
@@ -185,7 +186,8 @@ impl Health {
         }
     }
 
-    /// Without a coordinator, a failover needs every process. That only matters if they run on several machines.
+    /// Warns of a product without a coordinator, whose failovers need every process. That only matters if the
+    /// processes run on several machines.
     fn single_store(&self, control: &Control) -> Option<Problem> {
         let host = |addr: &str| addr.rsplit_once(':').map(|(host, _)| host.to_owned());
         let own = host(&control.settings.model.admin_addr);
@@ -229,6 +231,7 @@ impl Health {
     }
 }
 
+/// The end of a problem's text, if the write that started at `begun` has taken longer than [`SLOW`].
 fn slowness(begun: Instant) -> Option<String> {
     let time = begun.elapsed();
     (time > SLOW).then(|| {

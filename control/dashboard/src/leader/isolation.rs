@@ -10,8 +10,8 @@
 //! Proxies are checked like servers, at their admin address: an HTTP server answers a PING with an error, which counts.
 //!
 //! Invariants:
-//! F-10 a leader that reaches no proxy, or no server, resigns, unless all other dashboards confirm that they reach none
-//!      either. So the leader does not change while all proxies are stopped.
+//! F-10 a leader that reaches no proxy, or no server, resigns, unless all other dashboards confirm that they
+//!      reach none of them either. So the leader does not change while all proxies are stopped.
 //!
 //! Bounds: one question at a time for each dashboard, about at most [`SERVERS_MAX`] addresses.
 
@@ -45,7 +45,8 @@ pub(crate) async fn run(control: Rc<Control>, observer: Rc<Observer>) {
     }
 }
 
-/// INVARIANT F-10. The limit is the same as for a leader that has crashed.
+/// Whether this leader has lost all of `addrs` (INVARIANT F-10). The time limit is the session timeout, as
+/// for a leader that has crashed.
 async fn has_lost(control: &Control, addrs: &[String], silent_for: Duration) -> bool {
     // ORDER: the servers are asked last, because they may have just returned. If they refuse
     // requests, they refuse those of every leader.

@@ -15,7 +15,7 @@ use super::term::Leader;
 use crate::error::{DashboardError, Result};
 use crate::product::{KEY_SPACE, Product, Refusal};
 
-/// It is shorter than the time for which another dashboard waits for the leader.
+/// The time limit of a lookup. It is shorter than the time for which another dashboard waits for the leader.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a reader may learn about keys, beside their location.
@@ -30,7 +30,7 @@ pub enum KeyAccess {
 }
 
 impl Leader {
-    /// The report has no text for the key itself.
+    /// Reports the location and the state of a key. The name of the key stays empty in the report.
     pub(super) async fn look_up(&self, key: &[u8], database: u16, access: KeyAccess) -> KeyReport {
         let (location, servers) = self.control.read(|product| locate(product, key, database));
         let stored = match self.refusal_of(access) {
@@ -45,6 +45,7 @@ impl Leader {
         }
     }
 
+    /// Why a reader with this access may only learn the location of a key.
     fn refusal_of(&self, access: KeyAccess) -> Option<&'static str> {
         match (access, self.observer.key_names(&self.control.all_proxies())) {
             (KeyAccess::None, _) => {
@@ -84,8 +85,8 @@ impl Leader {
     }
 }
 
-/// The location of a key, and the servers that may have it. These are in the order in which it moves, so asking them one
-/// after the other cannot miss it.
+/// The location of a key, and the servers that may have it. The servers are in the order in which the key
+/// moves, so asking them one after the other cannot miss the key.
 fn locate(product: &Product, key: &[u8], database: u16) -> (KeyLocation, Vec<String>) {
     let form_with = |rules: &[PlacementRule]| {
         let slot = Placement::new(KEY_SPACE, rules).of(database).slot_of(key);

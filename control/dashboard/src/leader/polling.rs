@@ -1,7 +1,8 @@
-//! Asks all proxies and servers for their state, each on its own, so that a dead one delays no other.
+//! Asks all proxies and servers for their state, each in its own task, so that a dead process does not delay
+//! the others.
 //!
-//! Bounds: one question at a time for each of them, every [`PERIOD`]. A proxy that is not online gets its slots
-//! and is started; the slots of all proxies are compared every [`COMPARE_ROUNDS`] rounds.
+//! Bounds: one question at a time for each proxy and server, every [`PERIOD`]. A proxy that is not online
+//! gets its slots and is started; the slots of all proxies are compared every [`COMPARE_ROUNDS`] rounds.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -24,7 +25,7 @@ pub(super) struct Polling {
     control: Rc<Control>,
     observer: Rc<Observer>,
     registry: Rc<ProxyRegistry>,
-    /// Questions without an answer yet.
+    /// The tokens of the proxies and the addresses of the servers whose answer is still awaited.
     asked: RefCell<BTreeSet<String>>,
     /// Checks of writes and certificates without an answer yet. They are kept apart, because they
     /// must not delay the next INFO.
@@ -40,7 +41,7 @@ impl Polling {
         Self { control, observer, registry, asked: RefCell::default(), checked: RefCell::default() }
     }
 
-    /// Asks until it is aborted.
+    /// Polls all proxies and servers until the task is aborted.
     pub(crate) async fn run(self: Rc<Self>) {
         let control = &self.control;
         let mut ticks = interval(PERIOD);
@@ -80,12 +81,12 @@ impl Polling {
         let Ok(info) = answer else { return };
         self.observer.note_answer_of_server();
         // A replica may be synchronizing, and a migration has its own check of the memory.
-        let is_passing = |product: &Product| {
+        let is_growth_temporary = |product: &Product| {
             let group = product.group_of_server(addr).map(|group| group.id).unwrap_or_default();
             product.primary(group) != Some(addr)
                 || product.slots().iter().any(|slot| slot.action.target_id == group)
         };
-        servers.note_memory(addr, &info, || self.control.read(is_passing));
+        servers.note_memory(addr, &info, || self.control.read(is_growth_temporary));
         if self.checked.borrow_mut().insert(addr.to_owned()) {
             servers.check_writes(addr, &info).await;
             servers.check_certificate(addr).await;

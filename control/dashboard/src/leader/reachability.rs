@@ -2,9 +2,10 @@
 //!
 //! Dashboards are checked like servers: an HTTP server answers a PING with an error, which counts.
 //!
-//! It resigns if, for `failover_after`, most observers reach another dashboard but not this one (INVARIANT I-6).
+//! The leader resigns if, for `failover_after`, most observers reach another dashboard but not this one
+//! (INVARIANT I-6).
 //!
-//! Bounds: one question to one observer per [`PERIOD`], as long as it reaches the leader.
+//! Bounds: one question to one observer per [`PERIOD`], as long as the observers reach the leader.
 
 use std::rc::Rc;
 
@@ -47,7 +48,7 @@ pub(crate) async fn run(control: Rc<Control>, failover: Rc<Failover>) {
     }
 }
 
-/// Asks the observer whose turn it is.
+/// Whether the observer whose turn it is gets no answer from this dashboard.
 async fn is_silent_to_one(control: &Control, observers: &Observers, turn: usize) -> bool {
     let Observers { own, dashboards, proxies } = observers;
     let query = LivenessQuery::about_ports(std::slice::from_ref(own), Ports::Admin);
@@ -64,7 +65,7 @@ async fn is_silent_to_one(control: &Control, observers: &Observers, turn: usize)
     matches!(vote, Vote::Silent(report) if !report.silent.is_empty())
 }
 
-/// INVARIANT I-6.
+/// Whether most observers get no answer from this dashboard, but reach another one (INVARIANT I-6).
 async fn has_better_dashboard(control: &Control, observers: Observers) -> bool {
     let own = observers.own.clone();
     let addrs = Vec::from_iter(observers.dashboards.iter().chain([&own]).cloned());

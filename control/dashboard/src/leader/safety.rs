@@ -1,4 +1,5 @@
-//! Collects what a site depends on, from the last answers. It asks nobody, so the page can repeat it often.
+//! Collects what a site depends on, from the last answers. This sends no requests, so the page can ask for
+//! the result often.
 
 use std::collections::BTreeMap;
 

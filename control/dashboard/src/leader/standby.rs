@@ -1,9 +1,11 @@
 //! Watches the servers while this dashboard does not lead, also without a session.
 //!
-//! If a leader dies together with servers, the next one knows since when they are silent. It also knows the last offsets of
-//! a primary, to report the loss. `standby/parking.rs` protects the replicas meanwhile.
+//! If a leader dies together with servers, the next leader knows since when these servers are silent. It also
+//! knows the last offsets of a primary, to report the loss. `standby/parking.rs` protects the replicas
+//! meanwhile.
 //!
-//! Invariants: F-23 a change of the leader restarts no clock of silence.
+//! Invariants: F-23 a new leader keeps counting the time for which a server has been silent, and does not
+//! start at zero.
 //!
 //! Bounds: those of `detector.rs`; one task for each server.
 
@@ -100,7 +102,8 @@ impl Standby {
         self.spawn_tasks();
     }
 
-    /// Stops the watch, because this dashboard leads. Returns the observers, too: without them, their times would be dropped.
+    /// Stops the watch, because this dashboard leads. Returns the detector and the known dashboards. Without
+    /// the dashboards, the detector would drop the times of silence that they have reported.
     pub(crate) fn pause(&self, control: &Control) -> (Detector, Vec<Dashboard>) {
         self.tasks.take();
         control.servers.inherit(&self.watch.servers);
@@ -144,7 +147,7 @@ impl Standby {
 impl Watch {
     async fn follow_members(self: Rc<Self>) {
         loop {
-            // After an error, the last ones remain.
+            // After an error, the last known product stays in use.
             if let Ok(last_known) = self.read_product().await {
                 self.health.note_dashboards(&last_known.dashboards);
                 self.last_known.replace(last_known);
@@ -227,7 +230,8 @@ impl Watch {
                     Observers::of(&self.settings.model, dashboards, proxies.clone()),
                 )
             };
-            // INVARIANT F-23: the round outlasts this task. A gap would look like a suspension of this process.
+            // INVARIANT F-23: a round of the detector continues when its standby task is aborted. A gap
+            // between rounds would look like a suspension of this process.
             let watch = Rc::clone(&self);
             let round =
                 spawn_local(async move { watch.detector.round(&primaries, observers).await });

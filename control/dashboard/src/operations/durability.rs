@@ -35,7 +35,8 @@ pub(crate) fn check_proxy(
     )))
 }
 
-/// `strict` begins as `on`, so that no write is refused while the replicas join.
+/// Sets the mode for durable writes. `strict` begins as `on`, so that no write is refused while the replicas
+/// join.
 pub(crate) async fn set(control: &Control, mode: DurabilityMode) -> Result<OrderResult> {
     let store = async |mode| {
         control
@@ -79,7 +80,8 @@ pub(crate) async fn set(control: &Control, mode: DurabilityMode) -> Result<Order
     }))
 }
 
-/// Returns the warning about the primaries that could not be checked.
+/// Checks that the settings, proxies and primaries allow durable writes. Returns a warning about the
+/// primaries that could not be checked.
 async fn check_product(control: &Control) -> Result<Option<String>> {
     if control.settings.failover.mode != FailoverMode::On {
         return Err(Refusal::new(
@@ -99,7 +101,7 @@ async fn check_product(control: &Control) -> Result<Option<String>> {
     {
         match control.refuse_flaw(&addr, Severity::Contested).await {
             Err(refusal @ DashboardError::Refused(_)) => return Err(refusal),
-            // It gets no set, and `status` reports its Sentinels when it answers.
+            // A silent primary gets no in-sync set, and `status` reports its Sentinels when it answers.
             Err(_) => unknown.push(Flaw::silent(&addr)),
             Ok(()) => {}
         }

@@ -50,7 +50,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The last attempt to replace the primary of a group.
 struct Takeover {
-    /// `None`: it runs.
+    /// When the attempt has ended. `None` while it runs.
     ended: Option<Instant>,
     error: Option<String>,
 }
@@ -69,7 +69,7 @@ pub(crate) struct Failover {
 }
 
 impl Failover {
-    /// The detector has what this dashboard has seen before it became the leader.
+    /// `detector` holds what this dashboard has seen before it became the leader.
     pub(crate) fn new(
         control: Rc<Control>,
         (detector, dashboards): (Detector, Vec<Dashboard>),
@@ -86,7 +86,7 @@ impl Failover {
         }
     }
 
-    /// Watches until it is aborted.
+    /// Watches the primaries until the task is aborted.
     pub(crate) async fn run(self: Rc<Self>) {
         let control = &self.control;
         if control.settings.failover.mode == FailoverMode::Off {
@@ -114,7 +114,7 @@ impl Failover {
         }
     }
 
-    /// Compares a group or all, with what this dashboard may do.
+    /// Compares the servers of the group `only`, or of all groups, under the policy of this dashboard.
     pub(crate) fn compare(&self, only: Option<u16>) -> BTreeMap<u16, Comparison> {
         let is_wanted = |group: &Group| only.is_none_or(|id| id == group.id);
         let mut all = histories::compare_groups(&self.control, |group| {
@@ -133,7 +133,8 @@ impl Failover {
         all
     }
 
-    /// The primaries that a replica would replace by itself, or of which a new leader does not know that yet.
+    /// The primaries that a replica would replace by itself, or whose replicas a new leader has not asked
+    /// yet.
     pub(crate) fn replaceable_primaries(&self) -> BTreeSet<String> {
         let is_replaceable = |(id, one): &(u16, Comparison)| {
             (one.candidate.is_ok() || is_unasked(one))
@@ -271,7 +272,7 @@ impl Failover {
             let action = match done {
                 Ok(Promoted::Complete) => format!("without loss: {old} has answered again"),
                 Err(_) if error.is_some() && error != last => format!("{old} stays the primary"),
-                // `losses.rs` reports it.
+                // `losses.rs` reports a failover without the old primary.
                 Ok(Promoted::WithoutPrimary) | Err(_) => return,
             };
             warn!(
@@ -304,8 +305,9 @@ impl Failover {
             .then(|| silence.time())
     }
 
-    /// Obstacles take time to find, so they are only there if the primary is dead, or `has_obstacles`.
-    fn policy(&self, group: &Group, has_obstacles: bool) -> Policy {
+    /// The policy for the comparison of a group. Obstacles take time to find, so they are only included if
+    /// the primary is dead or refuses connections, or if `needs_obstacles` is set.
+    fn policy(&self, group: &Group, needs_obstacles: bool) -> Policy {
         let control = &self.control;
         let addr = group.servers.first().map_or("", |server| &server.addr);
         let dead_for = self.dead_for(addr).or_else(|| loading_for(control, group.id, addr));
@@ -315,7 +317,7 @@ impl Failover {
         let is_refusing = end.is_some();
         let mut policy = Policy { repairs_roles, dead_for, is_refusing, ..Policy::default() };
         policy.may_be_full = control.servers.last().get(addr).is_some_and(LastAnswer::may_be_full);
-        if has_obstacles || dead_for.is_some() || is_refusing {
+        if needs_obstacles || dead_for.is_some() || is_refusing {
             let observers = self.detector.silence(addr).as_ref().map(Silence::observers);
             let observers = end.map(|end| end.observers).or(observers);
             let circumstances = self.circumstances(group.id, observers);
@@ -325,7 +327,8 @@ impl Failover {
         policy
     }
 
-    /// What may prevent the failover of a group. `observers` is the number of those that watch its primary, if it is known.
+    /// What may prevent the failover of a group. `observers` is the number of dashboards and proxies that
+    /// watch the group's primary, if it is known.
     fn circumstances(&self, group: u16, observers: Option<usize>) -> Circumstances {
         let control = &self.control;
         let proxies = control.all_proxies();
@@ -358,8 +361,9 @@ impl Failover {
     }
 }
 
-/// For how long a restarted primary has been loading its files, if that is as long as a dead one is silent. With durable
-/// writes it would yield afterwards, so nothing waits for it.
+/// For how long a restarted primary has been loading its files, once that has lasted `failover_after`. With
+/// durable writes and early failovers there is no such wait, because the primary would yield to a replica
+/// afterwards anyway.
 fn loading_for(control: &Control, group: u16, addr: &str) -> Option<Duration> {
     let last = control.servers.last();
     let state = last.get(addr)?.state.as_ref().filter(|state| state.is_loading)?;

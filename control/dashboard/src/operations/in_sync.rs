@@ -6,9 +6,13 @@
 //! ```
 //!
 //! Invariants:
-//! I-3 a replica leaves in the store first, and on the proxies afterwards. None leaves unless the primary still answers.
-//! I-4 a replica becomes a member only when all proxies wait for it, and it has all writes that were acknowledged before.
-//! I-6 that answer may be one to a proxy. But no member leaves while most responding observers report the primary silent.
+//! I-3 a replica leaves its in-sync set in the store first, and on the proxies afterwards. Otherwise a
+//!     failover could choose a replica that lacks acknowledged writes. No replica leaves unless the primary
+//!     still answers.
+//! I-4 a replica becomes a member of an in-sync set only when all proxies wait for it, and it has all writes
+//!     that were acknowledged before.
+//! I-6 a primary that only answers a proxy still counts as answering. But no member leaves its in-sync set
+//!     while most responding observers report the primary silent.
 //!
 //! Bounds: one change per round and group; a round follows [`PERIOD`] or a change of the product. [`watch`] waits for no update of a proxy, so a silent proxy delays only joins.
 
@@ -78,14 +82,16 @@ pub(crate) async fn watch(control: Rc<Control>, observer: Rc<Observer>, failover
             .read(|last| due_changes(&control, &Witnesses::of(last), &failover.ends, &mut groups));
         // With hundreds of groups, the other tasks still get most of the time.
         let pause = (begun.elapsed() * 8).clamp(PAUSE_MIN, PERIOD);
-        // INVARIANT I-6: the replica may be the healthy side.
+        // INVARIANT I-6: if most observers do not reach a primary, its replica may be the healthy server, and
+        // stays in the set.
         let shrinking = changes.iter().filter(|change| change.removes_member());
         let primaries =
             Vec::from_iter(shrinking.map(|change| change.compared.lineage.primary.clone()));
         let silent = silent_to_most(&control.proxies, &failover.observers(), &primaries).await;
         let apply = async |SetChange { compared, old, new }| {
             let lineage = &compared.lineage;
-            // INVARIANT I-3: the last answer may be older than the end of the primary.
+            // INVARIANT I-3: the primary is asked again before its set changes, because it may have ended
+            // since its last answer.
             let still_runs = async || {
                 control
                     .servers
@@ -104,7 +110,8 @@ pub(crate) async fn watch(control: Rc<Control>, observer: Rc<Observer>, failover
     }
 }
 
-/// The sets that should change. If the leader does not reach the primary, a proxy has seen it since that was decided.
+/// The sets that should change. If the leader does not reach the primary, a change is only due once a proxy
+/// has seen the primary after the decision.
 fn due_changes(
     control: &Control,
     witnesses: &Witnesses<'_>,
@@ -141,7 +148,7 @@ async fn store(control: &Control, group: u16, primary: &str, old: &InSyncSet, ne
     if crate::sim::has_defect(crate::sim::Defect::UnstoredLeave)
         && new.members.len() < old.members.len()
     {
-        for it in control
+        for set in control
             .proxies
             .durability
             .borrow_mut()
@@ -149,7 +156,7 @@ async fn store(control: &Control, group: u16, primary: &str, old: &InSyncSet, ne
             .iter_mut()
             .filter(|set| set.primary == primary)
         {
-            it.awaited.clone_from(&new.members);
+            set.awaited.clone_from(&new.members);
         }
         return drop(control.send_settings().await);
     }

@@ -6,8 +6,8 @@
 //! | `backups/forks.rs`   | lets all primaries fork at that moment                         |
 //! | `backups/status.rs`  | the results of backups, and their problems                     |
 //! | `imports.rs`          | the state of an import, and its orders                         |
-//! | `imports/marks.rs`   | whether the keys of the groups belong to it                    |
-//! | `imports/attempt.rs` | runs it                                                        |
+//! | `imports/marks.rs`   | whether the keys of the groups belong to the import            |
+//! | `imports/attempt.rs` | runs an import                                                 |
 //! | `imports/exclusive_load.rs` | closes the product for a load                           |
 //! | `usage.rs`           | measures what fills the memory                                 |
 
@@ -28,7 +28,7 @@ use crate::error::Result;
 use crate::order::{Order, OrderResult};
 use crate::product::{LATER, Operation, Product, Refusal, slot_set};
 
-/// `None`: the order has another subject.
+/// Executes an order that concerns keys. Returns `None` for all other orders.
 pub(crate) async fn execute(
     Operations { backups, imports, usage, .. }: &Operations,
     order: &Order,
@@ -76,7 +76,7 @@ pub(crate) async fn execute(
 fn layout_of(control: &Control, product: &Product) -> Result<KeyLayout, Refusal> {
     product.admit(Operation::KeyStep)?;
     if product.slots().iter().any(|slot| slot.group_id == 0) {
-        // With this ending, the command line waits for them.
+        // If the text has this ending, the command line waits for the slots.
         return Err(Refusal::new(format!("some slots have no group: {LATER}")));
     }
     Ok(current_layout(control, product))

@@ -23,8 +23,9 @@ use crate::operations::{groups, promotions};
 use crate::order::OrderResult;
 use crate::product::{Cause, Comparison, PrimaryState, Refusal, ReplicaState, check_migrations};
 
-/// How long the other servers may take to follow a new primary, and how often that is checked.
+/// How long the other servers may take to follow a new primary.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(40);
+/// The pause between two checks whether the servers follow a new primary.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
 /// For how long a restore is expected.
@@ -32,7 +33,8 @@ const RESTORE_SECONDS: u64 = 3600;
 /// How often the servers are looked at.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Notes that a request takes a server out of use. Meanwhile no other server of its group can follow, and it is not promoted.
+/// Notes that a request takes a server out of use. Meanwhile no other server of its group can enter
+/// maintenance, and the server is not promoted.
 struct Leaving<'c>(&'c Control, u16);
 
 impl<'c> Leaving<'c> {
@@ -67,7 +69,8 @@ pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String> {
     let group = group.ok_or_else(|| Refusal::new(format!("no group has the server {addr}")))?;
     strict::check_spare(control, group.id, addr).await?;
     let _leaving = Leaving::note(control, &group, addr)?;
-    // ORDER: this waits for a promotion that is being stored. Later ones see the note.
+    // ORDER: this empty change waits for a promotion that is being stored. Later promotions see that the
+    // server is leaving.
     control.change(|product| product.idle_group(group.id).map(|_| Vec::new())).await?;
     let info = control.servers.info(addr).await;
     let info = info.map_err(|error| DashboardError::Server(format!("{addr}: {error}")))?;
@@ -139,7 +142,8 @@ fn check_other_copy(control: &Control, group: u16, addr: &str) -> Result<(), Ref
     }
 }
 
-/// Accepts the next process of a primary that has keys, whatever it lacks. No replica takes over until then.
+/// Announces or cancels a restore from a file. The next process of the primary that has keys is then
+/// accepted, whatever data it lacks. No replica takes over until then.
 pub(crate) async fn expect_restore(
     control: &Control,
     group: u16,
@@ -171,13 +175,14 @@ pub(crate) async fn expect_restore(
 /// Whether another replica of the group is up to date, and answers.
 async fn has_other_replica(control: &Control, group: u16, addr: &str) -> bool {
     let current = control.comparison(group).map(|one| one.current).unwrap_or_default();
-    // After a promotion, their synchronization is still pending.
+    // After a promotion, the synchronization of the replicas is still pending.
     let replicas = control.servers_of(group).into_iter().skip(1);
     let others = Vec::from_iter(replicas.filter(|other| other != addr && current.contains(other)));
     control.servers.silent(&others, PERIOD).await.len() < others.len()
 }
 
-/// Another server of the group that is in maintenance. With two, the group might have no replica left.
+/// Another server of the group that is in maintenance. With two servers in maintenance, the group might have
+/// no replica left.
 fn other_in_maintenance(control: &Control, group: &Group, addr: &str) -> Option<String> {
     let maintained = control.maintained.borrow();
     let mut others = group.servers.iter().filter(|server| server.addr != addr);
@@ -230,7 +235,7 @@ async fn use_again(control: &Control, addr: &str, server: &Maintained) -> Result
     let Some(group) = control.read(|product| product.group_of_server(addr).cloned()) else {
         return Ok(());
     };
-    // It may have been promoted in the meantime.
+    // The server may have been promoted in the meantime.
     if group.servers.first().is_some_and(|first| first.addr != addr) {
         crate::operations::roles::request(control, addr).await?;
     }

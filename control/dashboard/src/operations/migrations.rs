@@ -68,9 +68,10 @@ pub(crate) struct Migrations {
     running: RefCell<BTreeMap<u16, Rc<Running>>>,
     /// The limits for keys and bytes per second.
     rates: Cell<(u64, u64)>,
-    /// Of the last request for each slot. It is not stored: with an old store, the keys of a target may be the live ones.
+    /// The consent of the last request for each slot. It is not stored: after the restore of an old store,
+    /// the keys of a target may be the live ones.
     consents: RefCell<BTreeMap<u16, crate::control::guard::Consent>>,
-    /// By group.
+    /// The running drains, by group.
     drains: RefCell<BTreeMap<u16, Drain>>,
     /// Slots that have migrated and are not in the event log yet, by source and target.
     arrived: RefCell<BTreeMap<(u16, u16), BTreeSet<u16>>>,
@@ -83,13 +84,13 @@ pub(crate) struct Migrations {
     leftover_errors: RefCell<BTreeMap<u16, String>>,
     /// The run ids of the servers that have taken part in copies.
     run_ids: RefCell<RunIds>,
-    /// Of the copies whose source is not cleaned yet, by source and target.
+    /// The switch marks of the copies whose source is not cleaned yet, by source and target.
     switches: RefCell<BTreeMap<(u16, u16), SwitchMark>>,
     kept_keys: RefCell<Vec<kept_keys::KeptKeys>>,
     user_deletions: source_users::UserDeletions,
 }
 
-/// What every leader needs.
+/// The state of the migrations that is stored for the next leader.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Stored {
     is_paused: bool,
@@ -201,7 +202,7 @@ impl Migrations {
         self.running.borrow().values().map(|running| running.progress.borrow().clone()).collect()
     }
 
-    /// Starts batches until it is aborted.
+    /// Starts batches until the task is aborted.
     pub(crate) async fn run(self: Rc<Self>) {
         self.control.spawn(Rc::clone(&self).follow_up());
         self.control.spawn(Rc::clone(&self).clean_up());
@@ -238,6 +239,7 @@ impl Migrations {
         groups.chain(self.cleaned_group.get()).filter(|group| *group != 0).collect()
     }
 
+    /// The next batch that may start, if the limit for running batches allows one.
     fn next(&self) -> Option<Batch> {
         let control = &self.control;
         // The targets of a copy count as one batch.
@@ -269,9 +271,10 @@ impl Migrations {
             "target" => batch.target, "state" => ?batch.state);
         let verifies =
             options::of_slots(control, &batch.slots).verify == admin_api::moves::Comparison::All;
-        let mut with_user = None;
+        let mut groups_with_user = None;
         loop {
-            with_user = with_user.or(control.read(|product| batch_with_source_user(product, key)));
+            groups_with_user =
+                groups_with_user.or(control.read(|product| batch_with_source_user(product, key)));
             match self.step(&batch, running).await {
                 Ok(Some(next)) => {
                     running.set_error(None);
@@ -298,7 +301,7 @@ impl Migrations {
                 }
             }
         }
-        if let Some(ends) = with_user {
+        if let Some(ends) = groups_with_user {
             self.user_deletions.delete(control, ends).await;
         }
         self.forget_blocking_keys(running).await;

@@ -94,7 +94,8 @@ async fn find_group(control: &Control, addr: &str) -> Result<(String, Vec<String
         if role.primary.is_some() || !role.replicas.is_empty() {
             control.servers.check_port(&current).await.map_err(Refusal::new)?;
         }
-        // INVARIANT W-4: it gets its role as soon as it is the first server of a group.
+        // INVARIANT W-4: a parked server counts as a primary, because it gets that role as soon as it is the
+        // first server of a group.
         match role.primary.filter(|primary| primary != PARKED) {
             Some(primary) => chain.push(std::mem::replace(&mut current, primary)),
             None if chain.is_empty() => return Ok((current, role.replicas)),
@@ -119,11 +120,11 @@ pub(crate) async fn add(control: &Control, addrs: &[String], consent: Consent) -
             None => primaries.push((primary, replicas.into_iter().collect())),
         }
     }
-    let has_known = control.read(|product| {
+    let known_addr = control.read(|product| {
         let mut addrs = primaries.iter().map(|(addr, _)| addr);
         addrs.find(|addr| product.group_of_server(addr).is_some()).cloned()
     });
-    if let Some(addr) = has_known {
+    if let Some(addr) = known_addr {
         return Err(Refusal::new(format!("{addr} already belongs to a group")).into());
     }
     let mut with_keys = Vec::new();

@@ -1,7 +1,8 @@
 //! The placement rules of a product. Each slot update of a proxy contains them.
 //!
-//! Pending rules are stored like others, and no slot changes its group meanwhile. No proxy gets the new rules before they are stored.
-//! The leader completes a change that an error, a failover or the end of another leader has interrupted.
+//! Pending rules are stored like final ones, and no slot changes its group meanwhile. No proxy gets the new
+//! rules before they are stored. The leader completes a change that an error, a failover or the end of
+//! another leader has interrupted.
 
 pub(crate) mod crowding;
 pub(crate) mod records;
@@ -65,7 +66,7 @@ async fn resume(control: &Control) -> Result<(), String> {
     if pending.wait_ms.is_some() {
         let stored = control.store.load_document(Document::ConfirmedRules).await;
         let stored = stored.map_err(|error| error.to_string())?;
-        // A proxy that has confirmed them uses none of their keys, so it need not answer now.
+        // A proxy that has confirmed the pending rules uses none of their keys, so it need not answer now.
         if serde_json::from_slice(&stored).ok().as_ref() != Some(&pending) {
             control.send_settings().await?;
             control.store_document(Document::ConfirmedRules, &pending).await?;
@@ -181,12 +182,13 @@ async fn set(control: &Control, before: &Product, set: RuleSet) -> Result<(), St
     };
     let unconfirmed = [(Document::ConfirmedRules, Some(b"null".to_vec()))];
     control.change_with(&unconfirmed, plan).await?;
-    // New rules wait for the requests of all slots. An update only ends those of a primary that hangs if it names its slots.
+    // New rules wait for the requests of all slots. An update only ends the requests to a primary that hangs
+    // if the update names the slots of that primary.
     control.fill(&all_slots()).await?;
     if set.next.is_none() {
         return Ok(());
     }
-    // One may have joined meanwhile, and those without a lease get no updates.
+    // A proxy may have joined meanwhile, and proxies without a lease get no updates.
     let reports = reports(control).await?;
     if reports.iter().all(|(report, _)| report.placement == set) {
         Ok(control.store_document(Document::ConfirmedRules, &set).await?)
@@ -230,7 +232,8 @@ pub(crate) async fn stored_readiness(
     Ok((report, all.is_some_and(|all| transfer::is_ready(&all, &usage, &placement))))
 }
 
-/// Fails for a proxy that does not answer, or knows no rules.
+/// The placement and readiness reports of all proxies. Fails for a proxy that does not answer, or knows no
+/// rules.
 async fn reports(control: &Control) -> Result<Vec<ProxyReports>, Refusal> {
     let ask = async |proxy| {
         let report = control.proxies.placement(&proxy).await.map_err(Refusal::new)?;
@@ -252,7 +255,8 @@ pub(crate) async fn check_proxy(control: &Control, proxy: &Proxy) -> Result<(), 
     }
 }
 
-/// The risk of migrations that end the time of a single group, if clients use commands that need it.
+/// The risk of migrations that spread the slots of a single group over several groups, if clients use
+/// commands that need all their keys on one server.
 pub(crate) async fn risk_of_growth(
     control: &Control,
     moved: usize,

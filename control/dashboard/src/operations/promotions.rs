@@ -46,13 +46,14 @@ const LAST_BYTES_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for a dead primary to answer after all.
 const LAST_LOOK: Duration = Duration::from_millis(300);
 
-/// The time for the proxies to subscribe on the new primary. Each waits up to a second for it.
+/// The time for the proxies to subscribe on the new primary. Each proxy waits up to a second for that
+/// primary.
 const SUBSCRIPTION_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The delay after an error.
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 
-/// Continues promotions until it is aborted.
+/// Continues open promotions until the task is aborted.
 pub(crate) async fn run(control: Rc<Control>) {
     // Promotions that an earlier leader has begun.
     for group in open_promotions(&control, |state| state != PromotingState::Nothing) {
@@ -181,14 +182,14 @@ async fn finish(control: &Control, group: u16) -> Result<()> {
     }
 }
 
-/// The old primary stays. The replica may still become a primary when it answers again. No proxy uses it, and it follows
-/// then.
+/// Undoes a prepared promotion, so that the old primary stays. The replica may still turn into a primary when
+/// it answers again. But no proxy uses it, and it is then made to follow the old primary.
 async fn give_back(control: &Control, group: u16) -> Result<()> {
     let old = control.primary(group).unwrap_or_default();
     let accepted = control.histories.of(group).run_id;
     let is_parked = |state: &ServerState| state.run_id == accepted && state.follows(PARKED);
     if control.servers.last_state(&old).as_ref().is_some_and(is_parked) {
-        // After an error, `roles.rs` repeats it.
+        // After an error, `roles.rs` sets the role again.
         let _ = control.servers.set_role(&old, NewRole::Primary, is_parked).await;
     }
     control.change_if(|product| undo_promotion(product, group)).await.map(drop)
@@ -218,7 +219,7 @@ fn continue_later(control: &Rc<Control>, group: u16) {
     });
 }
 
-/// After an error, it is tried again later.
+/// Completes or aborts an open promotion, depending on its state. After an error, it is tried again later.
 async fn finish_promotion(control: &Control, group: u16, promoting: Promoting<'_>) {
     let done = match state_of(control, group) {
         PromotingState::Nothing => Ok(()),
@@ -249,7 +250,8 @@ async fn finish_promotion(control: &Control, group: u16, promoting: Promoting<'_
     update_proxies(control, group).await;
 }
 
-/// The earlier leader has changed the role of the replica already, or has not waited for it.
+/// Continues a prepared promotion. The earlier leader has either changed the role of the replica already, or
+/// has not waited for it.
 async fn finish_prepared(control: &Control, group: u16) -> Result<()> {
     let replica = promoted_replica(control, group);
     let role = control.servers.role(&replica).await;
@@ -319,7 +321,7 @@ async fn has_returned(control: &Control, group: u16, old: &str) -> bool {
     {
         return false;
     }
-    // One that answers PING, but not INFO, is only busy.
+    // A primary that answers PING, but not INFO, is only busy.
     let _ = control.servers.info(old).await;
     let compared = control.comparison(group);
     compared.is_some_and(|one| match one.primary {
@@ -405,7 +407,7 @@ async fn catch_up(
 async fn end_stream(control: &Control, group: u16, old: &str, replica: &str) -> Result<(), String> {
     let accepted = control.histories.of(group).run_id;
     let is_accepted = |state: &ServerState| state.run_id == accepted && state.link.is_none();
-    // It may be parked after an error, too.
+    // The old primary may be parked after an error, too.
     let parked = control.servers.set_role(old, NewRole::Parked, is_accepted).await;
     while control.servers.offsets(old, replica).await?.is_some_and(|(end, reached)| reached < end) {
         sleep(OFFSET_PAUSE).await;
@@ -440,8 +442,8 @@ async fn complete(control: &Control, group: u16) -> Result<()> {
         control.change(switched).await?;
         info!(control.log, "a replica was promoted"; "group" => group, "primary" => new);
         if !is_failover {
-            // ORDER: all proxies subscribe on the new primary before any of them publishes there. One that does not answer
-            // is reported by the next update.
+            // ORDER: all proxies subscribe on the new primary before any of them publishes there. A proxy
+            // that does not answer is reported by the next update.
             let _ = timeout(SUBSCRIPTION_TIMEOUT, control.send_settings()).await;
         }
     }

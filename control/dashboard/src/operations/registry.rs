@@ -71,7 +71,7 @@ impl ProxyRegistry {
         departures::begin(Rc::clone(&registry)).await.map(|()| registry)
     }
 
-    /// Forgets all other proxies.
+    /// Forgets the proxies for which `is_known` is false.
     pub(crate) fn retain(&self, is_known: impl Fn(&String) -> bool) {
         self.idle.borrow_mut().retain(|token, _| is_known(token));
     }
@@ -97,7 +97,7 @@ impl ProxyRegistry {
             return;
         }
         if departures::has_ended(stats) {
-            // It may not have the address of this leader. After an error, the leader has resigned.
+            // The proxy may not have the address of this leader. After an error, the leader has resigned.
             let _ = departures::remove(self, proxy, stats).await;
             return;
         }
@@ -234,7 +234,8 @@ fn reported_problems(addr: &str, stats: &Stats) -> Vec<Problem> {
     problems
 }
 
-/// Refuses an order while the dashboard is outdated, unless it may end that, or reports a newer proxy.
+/// Refuses an order while the dashboard is outdated, unless the order may end that state, or reports a newer
+/// proxy.
 pub(crate) fn check_order(control: &Control, order: &Order) -> Result<()> {
     match order {
         Order::Recover { .. } | Order::Restore { .. } | Order::AddProxy { .. } => Ok(()),
@@ -334,7 +335,8 @@ async fn remove_proxy(registry: &ProxyRegistry, token: &str, is_forced: bool) ->
     Ok(())
 }
 
-/// Servers keep the connections of a lost machine for minutes. Until then, a move would take them for a proxy that still writes.
+/// Closes the connections of a removed proxy on all servers. Servers keep the connections of a lost machine
+/// for minutes. Until then, a move would take them for a proxy that still writes.
 async fn close_connections(control: &Control, proxy: &Proxy) {
     let name = connection_name(&proxy.admin_addr, &proxy.token);
     let servers: Vec<String> = control.read(|product| {

@@ -29,7 +29,7 @@ use crate::error::Result;
 use crate::operations::failover::Failover;
 use crate::product::{Cause, Comparison, PARKED, Product, RoleStep, ServerState};
 
-/// The answers of this time are compared together.
+/// Answers that arrive within this time are compared together.
 const MERGE_TIME: Duration = Duration::from_millis(20);
 
 /// How often the groups are compared without a new answer.
@@ -44,11 +44,13 @@ const CONNECT_TIME: Duration = Duration::from_millis(100);
 /// The last change of a server's role.
 #[derive(Clone, Debug)]
 pub(crate) struct RoleAttempt {
-    /// `None`: the server has only been parked, after which it may follow a new primary at once.
+    /// When the role was last changed. `None`: the server has only been parked, after which it may follow a
+    /// new primary at once.
     at: Option<Instant>,
-    /// When the server has first got this role. It gets it again and again while it has no connection to its primary.
+    /// When the server has first got this role. The role is set repeatedly while the server has no connection
+    /// to its primary.
     pub(crate) first_at: Instant,
-    /// Why it has failed.
+    /// Why the change has failed.
     pub(crate) error: Option<String>,
     /// Why the server has not saved its role.
     pub(crate) unsaved: Option<String>,
@@ -91,7 +93,7 @@ impl Roles {
         self.attempts.borrow().get(addr).cloned()
     }
 
-    /// Compares and repairs until it is aborted.
+    /// Compares the groups and repairs their roles, until the task is aborted.
     pub(crate) async fn run(self: Rc<Self>) {
         let control = &self.control;
         loop {
@@ -235,7 +237,7 @@ impl Roles {
         let control = &self.control;
         let primary = control.primary(id).unwrap_or_default();
         match step {
-            // See `park`.
+            // `park` takes this step at once, outside the task of the group.
             RoleStep::Park(_) => {}
             RoleStep::Follow(permit) => {
                 let role = NewRole::Replica(&primary, permit);
@@ -254,7 +256,7 @@ impl Roles {
             }
             RoleStep::Lead => {
                 note(control, id, self.change(id, &primary, NewRole::Primary).await);
-                // Proxies may use it now.
+                // Proxies may use the primary now.
                 control.changed.notify_waiters();
             }
             RoleStep::Mark(addr, state) => return mark(control, id, addr, *state).await,
@@ -350,14 +352,14 @@ async fn mark(control: &Rc<Control>, id: u16, addr: &str, state: SyncState) -> R
             .map(|server| server.action.state)
     };
     let primary = control.primary(id);
-    let compared = control.read(sync_state);
+    let state_before = control.read(sync_state);
     let marked = |product: &Product| {
         let is_idle =
             product.group(id).is_some_and(|group| group.promoting.state == PromotingState::Nothing);
         let is_same = is_idle && product.primary(id) == primary.as_deref();
         // An operator may just have requested its synchronization.
         let change = product.set_sync_state(addr, state)?;
-        (is_same && sync_state(product) == compared).then_some(change)
+        (is_same && sync_state(product) == state_before).then_some(change)
     };
     control.change_if(marked).await?;
     if control.read(|product| product.serves_reads(addr)) {

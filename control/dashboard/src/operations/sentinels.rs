@@ -61,7 +61,7 @@ pub(crate) fn problem(control: &Control) -> Option<String> {
     is_short.then(short).or(error.map(|error| format!("not all Sentinels are configured: {error}")))
 }
 
-/// Follows and configures the Sentinels until it is aborted.
+/// Follows and configures the Sentinels until the task is aborted.
 pub(crate) async fn run(control: Rc<Control>, observer: Rc<Observer>) {
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -87,12 +87,12 @@ pub(crate) async fn run(control: Rc<Control>, observer: Rc<Observer>) {
                 let mut done = control.sentinels.turn.lock().await;
                 done.finished.retain(|finished| !wrong.contains(&finished));
             }
-            let configured = configure(&control).await.err().map(|error| error.to_string());
-            if configured.is_some() {
+            let failure = configure(&control).await.err().map(|error| error.to_string());
+            if failure.is_some() {
                 next_attempt = Instant::now() + RETRY_DELAY;
             }
-            let is_new = configured != *control.sentinels.error.borrow();
-            if let Some(error) = configured.as_ref()
+            let is_new = failure != *control.sentinels.error.borrow();
+            if let Some(error) = failure.as_ref()
                 && is_new
             {
                 warn!(
@@ -101,7 +101,7 @@ pub(crate) async fn run(control: Rc<Control>, observer: Rc<Observer>) {
                     "error" => error
                 );
             }
-            control.sentinels.error.replace(configured);
+            control.sentinels.error.replace(failure);
         }
         observer.note_sentinels(states);
     }
@@ -243,7 +243,8 @@ async fn wanted(control: &Control, states: &States) -> (Wanted, Vec<String>) {
     (wanted, errors)
 }
 
-/// Lets all Sentinels monitor all groups, also those that were configured before, and sends them to all proxies.
+/// Lets all Sentinels monitor all groups, also those that were configured before, and sends the list of
+/// Sentinels to all proxies.
 pub(crate) async fn configure_all(control: &Control) -> Result<()> {
     control.sentinels.turn.lock().await.finished.clear();
     let configured = configure(control).await;
@@ -260,7 +261,7 @@ async fn configure(control: &Control) -> Result<()> {
         *done = Configured { servers: sentinels.clone(), finished: BTreeSet::new() };
     }
     let states = read_states(control, &sentinels).await;
-    // A resync must not restore a primary that they have just replaced.
+    // A resync must not restore a primary that the Sentinels have just replaced.
     follow_majority(control, &states, sentinels.len()).await;
     let (wanted, mut errors) = wanted(control, &states).await;
     let open: Vec<String> =
@@ -349,7 +350,7 @@ pub(crate) async fn remove(control: &Control, addr: &str, is_forced: bool) -> Re
         Ok(vec![ProductChange::Sentinels(Sentinels { servers, out_of_sync: true })])
     };
     control.change(removed).await?;
-    // It would count as an unknown Sentinel of these servers.
+    // Otherwise the removed Sentinel would count as an unknown Sentinel of these servers.
     control.all_servers().iter().for_each(|addr| control.servers.expire_settings(addr));
     Ok(())
 }
@@ -368,7 +369,7 @@ pub(crate) async fn release(control: &Control, group: u16) -> Result<()> {
         .iter()
         .filter_map(|(addr, released)| Some(format!("{addr}: {}", released.as_ref().err()?)))
         .collect();
-    // Fewer cannot replace a primary.
+    // Sentinels that are not a majority cannot replace a primary.
     if failed.len() <= sentinels.len() / 2 {
         return Ok(());
     }

@@ -22,7 +22,7 @@ pub(super) struct Record {
 }
 
 impl Record {
-    /// `None`: the order is a question.
+    /// Records the state before an order. Returns `None` for an order that gets no event, such as a question.
     pub(super) fn begin(control: &Control, migrations: &Migrations, order: &Order) -> Option<Self> {
         if let Order::Rebalance { is_confirmed: false, .. }
         | Order::CheckMigrations { .. }
@@ -61,7 +61,8 @@ impl Record {
         Some(Self { order, before, has_effect, ended_drains })
     }
 
-    /// Adds the event, unless the order had no effect or only waits for a confirmation. `risks` were confirmed.
+    /// Adds the event, unless the order had no effect or only waits for a confirmation. `risks` are the risks
+    /// that the user has confirmed.
     pub(super) async fn end(
         self,
         control: &Control,
@@ -138,7 +139,8 @@ impl Record {
     }
 }
 
-/// Such as `slots 0-9 from group 1 to group 2; slots 10 from group 1 to group 3`.
+/// Describes which slots change their group, such as `slots 0-9 from group 1 to group 2; slots 10 from group
+/// 1 to group 3`.
 fn routes(before: &Product, slots: &[(u16, u16)]) -> String {
     let mut routes: BTreeMap<(u16, u16), Vec<u16>> = BTreeMap::new();
     for (slot, new) in slots {

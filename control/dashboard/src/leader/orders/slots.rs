@@ -59,7 +59,7 @@ pub(super) async fn execute(
             }
             return Ok(OrderResult::Plan(plan));
         }
-        // All others were executed before.
+        // The callers execute all other orders.
         _ => {}
     }
     Ok(OrderResult::Done)

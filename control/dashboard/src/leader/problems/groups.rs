@@ -1,4 +1,4 @@
-//! The problems of a group: the words for a [`Comparison`].
+//! The problems of a group: the texts that describe a [`Comparison`].
 
 mod refusals;
 mod replicas;
@@ -19,7 +19,7 @@ use crate::problem::{Problem, Remedy};
 use crate::product::fitness::{Demands, Role, Server, flaws};
 use crate::product::{Comparison, Observation, PARKED, PrimaryState, ServerState, slot_set};
 
-/// For how long a loss is a problem. Afterwards, the event log and the metrics have it.
+/// For how long a loss is a problem. Afterwards, only the event log and the metrics show the loss.
 const LOSS_SECONDS: u64 = 3600;
 
 /// A server that fails for a shorter time needs no remedy: it may be restarting, or this dashboard is overloaded.
@@ -38,18 +38,18 @@ pub(super) struct GroupFacts<'a> {
     pub(super) has_leftovers: bool,
     pub(super) demands: Demands,
     pub(super) silent: Option<&'a SilentPrimaryReport>,
-    /// Why its primary executes no writes.
+    /// Why the group's primary executes no writes.
     pub(super) write_refusal: Option<WriteRefusal>,
-    /// The bytes by which the memory of its primary grows in a second.
+    /// The bytes by which the memory of the group's primary grows in a second.
     pub(super) growth: Option<u64>,
-    /// A proxy whose requests to its primary fail, and the cause.
+    /// A proxy whose requests to the group's primary fail, and the cause.
     pub(super) proxy_refusal: Option<(&'a str, &'a str)>,
-    /// Why its primary is not replaced.
+    /// Why the group's primary is not replaced.
     pub(super) hindrance: Option<String>,
     /// Another group whose primary serves.
     pub(super) spare: Option<u16>,
     pub(super) is_maintained: &'a dyn Fn(&str) -> bool,
-    /// Seconds since 1970.
+    /// The current time, in seconds since 1970.
     pub(super) now: u64,
 }
 
@@ -89,6 +89,7 @@ impl GroupFacts<'_> {
         (primary.map(named), others)
     }
 
+    /// The address of the group's primary.
     fn addr(&self) -> &str {
         self.group.servers.first().map_or("", |server| &server.addr)
     }
@@ -101,6 +102,7 @@ impl GroupFacts<'_> {
         self.state(addr).map_or(0, |state| state.keys)
     }
 
+    /// Why a server has not answered. Empty if it has.
     fn cause(&self, addr: &str) -> String {
         let error = self.last.get(addr).and_then(|last| last.observed.answer.as_ref().err());
         error.map(Unanswered::cause).unwrap_or_default()
@@ -221,7 +223,8 @@ impl GroupFacts<'_> {
         }
     }
 
-    /// The candidate, or else a member of the in-sync set, or else the server with the most data.
+    /// The best replacement for the primary: the candidate, or else a member of the in-sync set, or else the
+    /// server with the most data.
     fn successor(&self) -> Option<&str> {
         if let Ok(candidate) = &self.compared.candidate {
             return Some(&candidate.addr);
@@ -243,7 +246,7 @@ impl GroupFacts<'_> {
         })
     }
 
-    /// Adds the way out for a primary that does not serve.
+    /// Adds the remedy or the choices for a primary that does not serve.
     fn with_successor(&self, mut problem: Problem) -> Problem {
         let is_dead = self.silent.is_some_and(|one| one.is_dead);
         if self.compared.primary == PrimaryState::Silent
@@ -257,7 +260,7 @@ impl GroupFacts<'_> {
         }
         if let Some(best) = self.successor() {
             if self.state(self.addr()).is_none() {
-                // Without the history of the group, it may have just moved from another one.
+                // Without the history of the group, the server may have just moved here from another group.
                 let doubt = if self.compared.coverages.contains_key(best) {
                     "may lack writes"
                 } else {
@@ -294,7 +297,8 @@ impl GroupFacts<'_> {
         }])
     }
 
-    /// Without `--force`, so that the command first shows what it would lose.
+    /// The remedy that promotes a server. Its command has no `--force`, so that it first shows what it would
+    /// lose.
     fn promotion(&self, addr: &str) -> Remedy {
         Remedy {
             label: format!("Promote {addr}"),
@@ -335,7 +339,7 @@ impl GroupFacts<'_> {
             .then(|| Problem::new(ProblemKind::KeysWithoutSlots, text))
     }
 
-    /// What would go wrong later.
+    /// The problems that do no harm yet, such as a missing replica or a role that was not saved.
     fn risks(&self) -> Vec<Problem> {
         let server = |addr| Some(Server { addr, state: self.state(addr)? });
         let primary = server(self.addr());

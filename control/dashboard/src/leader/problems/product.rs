@@ -118,7 +118,7 @@ fn of_peers(product: &Product, last: &BTreeMap<String, LastAnswer>) -> Vec<Probl
     primaries.iter().flat_map(problems).collect()
 }
 
-/// A proxy whose clients a primary has just refused, and the cause.
+/// A proxy whose requests `primary` has just refused, and the cause.
 fn proxy_refusal<'a>(
     product: &'a Product,
     observed: &'a Observations,
@@ -160,7 +160,7 @@ pub(crate) fn of_slots(control: &Control, product: &Product) -> Option<Problem> 
     })
 }
 
-/// The documents without which this leader has begun.
+/// The problems of damaged documents in the store. This leader has begun without their content.
 pub(crate) fn of_documents(control: &Control) -> Vec<Problem> {
     let problem = |(path, cause)| {
         let text = format!(
@@ -173,7 +173,8 @@ pub(crate) fn of_documents(control: &Control) -> Vec<Problem> {
     control.store.damaged().into_iter().map(problem).collect()
 }
 
-/// Two dashboards with the same token. It is derived from the hardware addresses of their machines.
+/// The problem of two dashboards with the same token. A token is derived from the hardware addresses of the
+/// machine.
 pub(crate) fn of_tokens(dashboards: &[Dashboard]) -> Option<Problem> {
     let mut addr_by_token = BTreeMap::new();
     for Dashboard { token, admin_addr, .. } in dashboards {

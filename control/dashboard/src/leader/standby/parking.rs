@@ -1,7 +1,8 @@
 //! Parks the replicas of a primary that has returned with less data (INVARIANT F-13). That needs no leader and no store.
 //!
-//! `product/failover.rs` decides, from the last known lineage. That may be outdated, and the leader then lets the replica follow
-//! again. So a replica is only parked once for each process of its primary, and a snapshot is only delayed for [`DELAY_TIME_MAX`].
+//! `product/failover.rs` decides, from the last known lineage. The lineage may be outdated, and the leader
+//! then lets the replica follow again. So a replica is only parked once for each process of its primary, and
+//! a snapshot is only delayed for [`DELAY_TIME_MAX`].
 //!
 //! Bounds: [`PATIENCE`] for the store, and for replicas that delay the others.
 
@@ -24,11 +25,12 @@ use crate::product::{
 
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// Counted from the start of the primary.
+/// For how long after the start of a primary its snapshots are delayed.
 const DELAY_TIME_MAX: Duration = Duration::from_secs(60);
 
 impl Watch {
-    /// Asks the primary of a group, and its replicas if it is a new process.
+    /// Asks the primary of a group for its state. If the primary is a new process, also asks the replicas,
+    /// and parks those that the comparison names.
     pub(super) async fn protect(&self, group: Group, lineage: Lineage) {
         let Some((first, replicas)) = group.servers.split_first() else { return };
         let Ok(primary) = self.servers.state(&first.addr).await else { return };
@@ -57,7 +59,7 @@ impl Watch {
         };
         let delay = async || {
             if is_harmful() {
-                // After an error, it is repeated.
+                // After an error, the next round tries again.
                 let _ = self.servers.disconnect_replicas(&first.addr).await;
             }
         };
@@ -99,7 +101,7 @@ impl Watch {
         serde_json::from_slice::<Durability>(&node.data).ok()?.members(group)
     }
 
-    /// What a leader would see.
+    /// Compares the servers of a group as a leader would.
     fn compare(
         &self,
         group: &Group,

@@ -19,7 +19,7 @@ use crate::clients::observers::ask_observers;
 use crate::control::Control;
 
 impl Failover {
-    /// Runs until it is aborted.
+    /// Asks blocking proxies to give up their leases, until the task is aborted.
     pub(super) async fn dismiss_proxies(self: Rc<Self>) {
         let control = &self.control;
         #[cfg(feature = "sim")]

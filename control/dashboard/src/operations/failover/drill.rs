@@ -13,8 +13,9 @@ use crate::order::OrderResult;
 use crate::problem::Problem;
 use crate::product::{Candidate, Comparison, PrimaryState, Refusal};
 
-/// What a failover needs beside its timers: if the port is closed, and if each question has to time out.
+/// The time that a failover needs in addition to its timers, if the port of the primary is closed.
 const SWITCH_TIME: Duration = Duration::from_secs(1);
+/// The time that a failover needs in addition to its timers, if each question has to time out.
 const SILENT_SWITCH_TIME: Duration = Duration::from_secs(4);
 
 /// The time limit for the current state of a server.
@@ -51,7 +52,7 @@ impl Failover {
         let Some(primary) = known.servers.first().map(|server| server.addr.clone()) else {
             return Err(Refusal::new(format!("group {group} has no server")).into());
         };
-        // Without those that have just stopped.
+        // Dashboards that have just stopped must not count as observers.
         self.read_dashboards().await;
         let answers = self.detector.ask(std::slice::from_ref(&primary), self.observers()).await;
         let needed = answers.known / 2 + 1;

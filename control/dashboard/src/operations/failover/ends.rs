@@ -31,10 +31,11 @@ const QUICK_TRIES: u32 = 5;
 const QUICK_PAUSE: Duration = Duration::from_millis(20);
 const CALM_PAUSE: Duration = Duration::from_millis(500);
 
-/// An older round says nothing. This process may have been suspended.
+/// The result of an older round does not count, because this process may have been suspended.
 const ROUND_AGE_MAX: Duration = Duration::from_secs(2);
 
-/// Most observers were refused in two consecutive rounds, and in all later ones.
+/// The evidence that a server's process has ended: most observers were refused in two consecutive rounds, and
+/// in all later ones.
 #[derive(Clone, Copy)]
 pub(crate) struct End {
     /// When the second round was over.
@@ -60,7 +61,8 @@ impl Refusing {
     fn note(&mut self, sent: Instant, refuses_most: bool, observers: usize) {
         let since = self.end.map_or_else(Instant::now, |end| end.since);
         self.end = (refuses_most && self.is_confirmed()).then_some(End { since, observers });
-        (self.rounds, self.refused) = (self.rounds.saturating_add(1), refuses_most.then_some(sent));
+        self.rounds = self.rounds.saturating_add(1);
+        self.refused = refuses_most.then_some(sent);
     }
 }
 
@@ -130,7 +132,7 @@ impl Failover {
             let is_refusing = opened.as_ref().is_err_and(net::ClientError::is_connection_refused);
             self.ends.set_refusing(&addr, is_refusing);
             if let Ok(presence) = opened {
-                // It may have restarted at once, and the next answer would take up to a second.
+                // The server may have restarted at once, and the next answer would take up to a second.
                 if tries > 0 {
                     let _ = servers.info(&addr).await;
                 }

@@ -1,4 +1,4 @@
-//! What the proxies have seen of the servers. They may reach other ones than the leader does.
+//! What the proxies have seen of the servers. Proxies may reach other servers than the leader does.
 //!
 //! Proxies before 0.4.0 report nothing, and do not count.
 
@@ -43,7 +43,8 @@ impl<'o> Witnesses<'o> {
         answers.max_by_key(|progress| progress.seen)
     }
 
-    /// Who could confirm writes with a replica.
+    /// How many of the proxies that reach `primary` also reach `replica`, and so could confirm writes with
+    /// it.
     pub(super) fn reach(&self, primary: &str, replica: &str) -> Reach {
         let writers =
             self.0.iter().filter(|(sightings, _)| matches!(sightings.get(primary), Some(Some(_))));

@@ -1,6 +1,7 @@
-//! What `keyway admin keys` needs from a dashboard. It reads and writes the servers itself.
+//! What `keyway admin keys` needs from a dashboard. The command reads and writes the servers itself.
 //!
-//! A reservation is not stored. So its owner compares the layout whenever it extends it, and at the end.
+//! A reservation is not stored. So its owner compares the layout whenever it extends the reservation, and at
+//! the end.
 //!
 //! Invariants: D-15 the positions of a backup are read while all proxies have locked all slots, under one leader.
 //!
@@ -92,6 +93,7 @@ impl Backups {
         })
     }
 
+    /// Creates or extends the reservation `id`, and returns the layout of the keys.
     pub(super) async fn reserve(&self, id: &str, is_load: bool) -> Result<OrderResult> {
         let control = &self.control;
         if id.len() > ID_BYTES_MAX {
@@ -125,7 +127,7 @@ impl Backups {
         Ok(OrderResult::Layout(layout))
     }
 
-    /// INVARIANT D-15.
+    /// Reads the positions of all primaries while all slots are locked (INVARIANT D-15).
     pub(super) async fn mark(&self, id: &str) -> Result<OrderResult> {
         let control = &self.control;
         let layout = self.layout(id)?;
@@ -144,9 +146,9 @@ impl Backups {
         Ok(OrderResult::Moment(KeyMoment { time_ms, held_ms, positions: positions? }))
     }
 
+    /// Ends the reservation `id`, after recording a backup or confirming the keys of a load.
     pub(super) async fn release(
         &self,
-
         id: &str,
         result: Option<KeysResult>,
     ) -> Result<OrderResult> {

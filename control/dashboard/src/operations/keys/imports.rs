@@ -50,7 +50,7 @@ const SOURCES_MAX: usize = 256;
 /// How long a forced end waits for the last changes.
 const FORCE_TIME: Duration = Duration::from_secs(20);
 
-/// The stored document.
+/// The state of an import, as it is stored.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ImportRecord {
@@ -61,17 +61,18 @@ pub(crate) struct ImportRecord {
     duplicates: Option<DuplicateRule>,
     /// Caches may evict keys. A change can then give a key a wrong value until the last comparison, so clients cannot read.
     allows_eviction: bool,
-    /// A load has closed the product, and no import.
+    /// A load has closed the product, not an import.
     is_load: bool,
     /// The last import has ended with its keys.
     is_finished: bool,
-    /// The groups get marks. Earlier versions have set none.
+    /// Whether the import marks the groups. Earlier versions set no marks.
     has_marks: bool,
-    /// What the last complete copy comes from. Empty if the operator gives it up. Earlier versions have not noted that.
+    /// What the last complete copy comes from. Empty if the operator gives that copy up. `None` in the
+    /// records of earlier versions.
     followed: Option<Vec<FollowedSource>>,
 }
 
-/// The next leader has to log in to the sources.
+/// Serializes the sources with their passwords, because the next leader has to log in to them.
 fn with_passwords<S: Serializer>(
     sources: &[(SourceUrl, SourceNotes)],
     serializer: S,
@@ -102,7 +103,7 @@ pub(crate) struct Imports {
     /// The last attempt has found that the sources may lack changes of the product.
     is_ahead: Cell<bool>,
     report: RefCell<ImportReport>,
-    /// The last report, while proxies get more access than it has.
+    /// The report that operators see while a wider access is being sent to the proxies.
     frozen_report: RefCell<Weak<Option<ImportReport>>>,
     /// When the keys of the current phase began to count.
     counting_since: Cell<Option<Instant>>,
@@ -145,7 +146,8 @@ fn of_server(error: TransferError) -> DashboardError {
 }
 
 impl ImportRecord {
-    /// A source without a password has that of `server_logins`, if any. It never gets that of the product.
+    /// The sources with their logins. A source without a password uses its entry in `server_logins`, if any.
+    /// It never gets the password of the product.
     fn parsed(&self, control: &Control) -> Result<Vec<ImportSource>, Refusal> {
         let source = |(url, notes): &(SourceUrl, SourceNotes)| {
             let url = url.parse()?;
@@ -204,7 +206,7 @@ impl Imports {
         self.record.borrow().is_finished
     }
 
-    /// What operators see. It never has more access than the proxies.
+    /// The report that operators see. It never shows more access than the proxies grant.
     pub(crate) fn shown(&self) -> Option<ImportReport> {
         self.frozen_report.borrow().upgrade().map_or_else(|| self.report(), Rc::unwrap_or_clone)
     }
@@ -220,15 +222,15 @@ impl Imports {
         self.report().ok_or_else(|| Refusal::new("no import runs"))
     }
 
-    /// `None`: no import runs.
+    /// The current report, or `None` if no import runs.
     fn report(&self) -> Option<ImportReport> {
         let access = self.control.read(Product::access);
         if access.is_open() || self.record.borrow().is_load {
             return None;
         }
         let mut report = self.report.borrow().clone();
-        (report.given, report.serves_reads) =
-            (self.record.borrow().addrs(), access == ClientAccess::ReadOnly);
+        report.given = self.record.borrow().addrs();
+        report.serves_reads = access == ClientAccess::ReadOnly;
         if report.given.is_empty() && self.turn.try_lock().is_ok() {
             report.error = Some(
                 "its sources are not known any more: start it again, cancel it, or open a \
@@ -338,7 +340,8 @@ impl Imports {
         };
         let risks = attempt::unfollowed(&feeds).into_iter().chain(libraries.first().map(deletion));
         guard::check(consent, risks.reduce(|first, second| format!("{first}; {second}")))?;
-        // ORDER: a leader that finds the sources deletes all keys. So they are stored after the last client has written.
+        // ORDER: a leader that finds the sources deletes all keys. So the sources are only stored after the
+        // last client has written.
         self.store(ImportRecord::default()).await?;
         let closed = async {
             close(control, &checked.layout).await?;
@@ -360,7 +363,6 @@ impl Imports {
     /// import, perhaps with other passwords.
     async fn retry(
         &self,
-
         mut record: ImportRecord,
         report: &ImportReport,
         consent: Consent,
@@ -371,14 +373,12 @@ impl Imports {
         if report.error.is_some() && (report.phase == ImportPhase::Connecting || report.is_cut) {
             let is_ahead = self.is_ahead.get() && report.serves_reads;
             let is_unmarked = self.owner.get() == KeyOwner::Clients;
-            let risk = match () {
-                () if is_unmarked => Some(
-                    "the keys of the product would be deleted, and clients may have written them",
-                ),
-                () if is_ahead => Some(
-                    "a source may lack changes, and its keys would replace those of the product",
-                ),
-                () => None,
+            let risk = if is_unmarked {
+                Some("the keys of the product would be deleted, and clients may have written them")
+            } else if is_ahead {
+                Some("a source may lack changes, and its keys would replace those of the product")
+            } else {
+                None
             };
             guard::check(consent, risk.map(str::to_owned))?;
             let _turn = self.stop().await;
@@ -395,7 +395,8 @@ impl Imports {
             record.sources.iter_mut().zip(old.sources).for_each(|(new, old)| new.1 = old.1);
             self.store(record).await?;
             let mut report = self.report.borrow_mut();
-            (report.error, report.is_stuck) = (None, false);
+            report.error = None;
+            report.is_stuck = false;
         }
         Ok(OrderResult::Done)
     }
@@ -408,7 +409,7 @@ impl Imports {
         Ok(OrderResult::Text(self.request(Task::Finish { is_forced: false })?))
     }
 
-    /// Returns the id of the result.
+    /// Asks the running attempt to execute a task. Returns the id of the result.
     fn request(&self, task: Task) -> Result<String, Refusal> {
         let control = &self.control;
         let report = self.running()?;
@@ -485,7 +486,7 @@ impl Imports {
         self.open(&checked, false).await.map(|()| OrderResult::Done)
     }
 
-    /// Also removes the passwords of the sources from the store.
+    /// Opens the product for clients. Also removes the passwords of the sources from the store.
     async fn open(&self, checked: &CheckedLayout<'_>, is_finished: bool) -> Result<()> {
         let control = &self.control;
         // INVARIANT D-14, D-16.
@@ -521,7 +522,8 @@ async fn set_access(control: &Control, access: ClientAccess) -> Result<()> {
     control.send_settings().await
 }
 
-/// Returns when no client uses keys any more. The write to the store also checks the term.
+/// Closes the product, and returns when no client uses keys any more. The write to the store also checks the
+/// term.
 async fn close(control: &Control, layout: &KeyLayout) -> Result<()> {
     set_access(control, ClientAccess::Loading).await?;
     check_layout(control, layout)?;

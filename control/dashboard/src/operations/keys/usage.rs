@@ -24,7 +24,8 @@ const UNEXPLAINED_BYTES: u64 = 8 << 20;
 /// The limit for all servers together. The thread of the leader must stay free for failovers.
 const ALL_KEYS_PER_SECOND: u64 = 200_000;
 
-/// The last measurement, and how the proxies want its names to be shown. `None`: that is unknown.
+/// The last measurement, and how the proxies want its names to be shown. `None` if the setting of a proxy is
+/// unknown.
 pub type Measured = (MemoryReport, Option<KeyNames>);
 
 /// Measures what fills the memory of the groups, and keeps the last measurement.
@@ -139,7 +140,7 @@ impl Usage {
     }
 }
 
-/// Reads the first server of a group that answers to the end.
+/// Measures a group on its first server that answers until the measurement is complete.
 async fn measure(
     control: &Control,
     meter: &KeyMeter,
@@ -157,8 +158,8 @@ async fn measure(
                     control.servers.last_state(parsed.as_str()).map(|state| state.profile.dataset);
                 let plausible =
                     tally.borrow().total().1.saturating_mul(2).saturating_add(UNEXPLAINED_BYTES);
-                return group.borrow_mut().larger_dataset =
-                    dataset.filter(|size| *size > plausible);
+                group.borrow_mut().larger_dataset = dataset.filter(|size| *size > plausible);
+                return;
             }
             Err(text) => error = text,
         }
@@ -166,15 +167,16 @@ async fn measure(
     group.borrow_mut().error = Some(error);
 }
 
-/// The replicas that have the keys of the primary, and then that.
+/// The replicas that have the keys of the primary, followed by the primary itself.
 fn servers_to_read(control: &Control, group: u16) -> Vec<String> {
     control.read(|product| {
         let Some(primary) = product.primary(group) else { return Vec::new() };
-        let theirs = control.servers.last_state(primary);
+        let primary_state = control.servers.last_state(primary);
         let has_keys = |addr: &&str| {
             let own = control.servers.last_state(addr);
-            own.zip(theirs.as_ref()).is_some_and(|(own, theirs)| {
-                own.replicates(primary, theirs) && !is_clearly_more(theirs.keys, own.keys)
+            own.zip(primary_state.as_ref()).is_some_and(|(own, primary_state)| {
+                own.replicates(primary, primary_state)
+                    && !is_clearly_more(primary_state.keys, own.keys)
             })
         };
         let servers =

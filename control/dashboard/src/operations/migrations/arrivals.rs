@@ -1,8 +1,8 @@
 //! Keys that migrate to or from a group whose primary is being replaced.
 //!
-//! A source that has received a `MIGRATE` for the old primary may execute it late, and delete the keys. They would be
-//! lost, because the replica does not get them any more. So no replica takes over before the source has executed
-//! everything.
+//! A source that has received a `MIGRATE` for the old primary may execute it late, and delete the keys. The
+//! keys would be lost, because the replica does not get them any more. So no replica takes over before the
+//! source has executed everything.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ const SOURCE_PATIENCE: Duration = Duration::from_secs(3);
 /// The pause between two attempts, and between two checks for a new primary.
 const SOURCE_PAUSE: Duration = Duration::from_millis(100);
 
-/// Waits until no server sends keys to the primary of a group any more. Before, the proxies have locked the slots, and
-/// the group promotes a replica.
+/// Waits until no server sends keys to the primary of a group any more. The proxies must have locked the
+/// slots already, and the group must be promoting a replica.
 ///
 /// INVARIANT D-6.
 pub(crate) async fn end_arrivals(control: &Control, target: u16) -> Result<()> {
@@ -52,7 +52,8 @@ pub(crate) async fn end_departures(control: &Control, source: u16) -> Result<()>
     Ok(())
 }
 
-/// Waits for the current primary of a source. What its old primary deletes does not matter.
+/// Waits until the current primary of a source has executed all earlier commands. What its old primary
+/// deletes does not matter.
 async fn fence_source(control: &Control, source: u16, target: u16) -> Result<()> {
     let context = control.context_between(source, target);
     let deadline = Instant::now() + SOURCE_PATIENCE;

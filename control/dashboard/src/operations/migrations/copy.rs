@@ -1,7 +1,7 @@
 //! Copies all pending slots of a source, from one snapshot: `product/copies.rs` has their states.
 //!
-//! Slots stay pending until their switch. So promotions, failovers and a cancel are possible at any time. Each of them ends
-//! the copy, and what is still pending starts again.
+//! Slots stay pending until their switch. So promotions, failovers and a cancel are possible at any time.
+//! Each of these events ends the copy, and what is still pending starts again.
 
 use std::rc::Rc;
 
@@ -32,14 +32,14 @@ struct CopyPart<'c> {
 pub(super) enum Copied {
     /// The batch was not copied: its keys have to move one by one.
     No,
-    /// Its slots have switched, or some of them are no longer pending.
+    /// The batch's slots have switched, or some of them are no longer pending.
     Ended,
-    /// It has failed, and may start again.
+    /// The copy has failed, and may start again.
     Failed,
 }
 
 impl Migrations {
-    /// Copies the slots of a pending batch, and all others of its source.
+    /// Copies the slots of a pending batch, and all other pending slots of its source.
     pub(super) async fn copy(&self, batch: &Batch, running: &Rc<Running>) -> Result<Copied> {
         let control = &self.control;
         let mut batches = control.read(|product| pending_batches(product, batch));
@@ -244,7 +244,8 @@ impl Migrations {
 
 enum Step {
     Begin,
-    /// Only this makes the keys of the source leftovers, which are deleted (INVARIANT O-3).
+    /// The slots switch to their targets, with one proof of replication for each part. Only this step turns
+    /// the keys of the source into leftovers, which are deleted (INVARIANT O-3).
     Switch(Vec<Replicated>),
 }
 
@@ -255,12 +256,14 @@ fn is_valid(control: &Control, parts: &[CopyPart<'_>]) -> bool {
     })
 }
 
+/// Returns when the copy is no longer valid: see [`is_valid`].
 async fn outdated(control: &Control, parts: &[CopyPart<'_>]) {
     while is_valid(control, parts) {
         control.changed.notified().await;
     }
 }
 
+/// Runs `step`. Returns `None` if the copy becomes invalid first.
 async fn while_valid<T>(
     control: &Control,
     parts: &[CopyPart<'_>],

@@ -1,6 +1,7 @@
 //! Drains a group: its slots migrate to the other groups, and then it is removed with its servers.
 //!
-//! Only the wish is stored. Each round derives the next step from the product, so every leader can continue:
+//! Only the request to drain is stored. Each round derives the next step from the product, so every leader
+//! can continue:
 //!
 //! | the group                   | step                                                |
 //! |-----------------------------|-----------------------------------------------------|
@@ -35,7 +36,7 @@ pub(super) struct Drain {
     pub(super) allow: Allowed,
     /// The group is removed even if it still has keys.
     pub(super) is_confirmed: bool,
-    /// Why it makes no progress, and since when.
+    /// Why the drain makes no progress, and since when.
     #[serde(skip)]
     pub(super) obstacle: Option<(DashboardError, Instant)>,
 }
@@ -142,7 +143,7 @@ impl Migrations {
         if !control.read(|product| self.is_drained(product, group)) {
             return Ok(());
         }
-        // Their deletion checks that the new owners have the keys.
+        // The deletion of leftovers checks that the new owners have the keys.
         if control.read(|product| groups_with_leftovers(product).contains(&group))
             && copies::risk_of_group(control, group).await.is_some()
         {

@@ -57,7 +57,7 @@ impl Migrations {
         }
     }
 
-    /// Renews the graces of both servers of a batch, until it is dropped.
+    /// Renews the graces of both servers of a batch, until the future is dropped.
     pub(super) async fn renew_graces(&self, running: &Running) {
         let (low, high) = running.groups();
         let mut refusing: [Option<BackendAddr>; 2] = [None, None];
@@ -72,7 +72,9 @@ impl Migrations {
                 }
                 let has_grace = bytes > 0 || !self.control.graces.of(addr.as_str()).is_zero();
                 *refusing = (has_grace && refuses_connections(&addr).await).then_some(addr);
-                refusing.iter().for_each(|addr| self.control.graces.revoke(addr));
+                if let Some(addr) = refusing {
+                    self.control.graces.revoke(addr);
+                }
             }
             sleep(RENEWAL_PERIOD).await;
         }
@@ -83,7 +85,8 @@ impl Migrations {
     }
 }
 
-/// The system of a blocked server still accepts connections, or lets them wait.
+/// Whether a server refuses connections. The operating system of a blocked server still accepts connections,
+/// or lets them wait.
 async fn refuses_connections(addr: &BackendAddr) -> bool {
     let connected = async { Ok(Connector::new(addr).open().await?) };
     matches!(within(RENEWAL_PERIOD, connected).await, Err(ClientError::Io(_)))

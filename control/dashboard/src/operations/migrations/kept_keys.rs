@@ -1,7 +1,7 @@
 //! Keys that a source has kept after a switch, because the new server of their slots may have lost them (INVARIANT M-7).
 //!
-//! They are stray keys from then on, so the guards protect them. They are a problem until an operator gives the slots back
-//! to their group, or deletes them.
+//! Kept keys count as stray keys, so the guards protect them. They are shown as a problem until an operator
+//! gives the slots back to their group, or deletes them.
 //!
 //! Bounds: a slot is listed once for each group.
 
@@ -42,7 +42,7 @@ impl KeptKeys {
             .of_group(self.group)
     }
 
-    /// The changes that make them leftovers again.
+    /// The changes that make the kept keys leftovers again.
     fn as_leftovers(&self, product: &Product) -> Result<Vec<ProductChange>, Refusal> {
         let change = |id: &u16| {
             let slot = product.slot(*id)?;
@@ -87,7 +87,7 @@ impl Migrations {
         }
     }
 
-    /// Requests the deletion of the kept keys whose slots are all among these. False if there are none.
+    /// Requests the deletion of the kept keys whose slots are all among `slots`. False if there are none.
     pub(super) async fn delete_kept_keys(&self, slots: &[u16], consent: Consent) -> Result<bool> {
         let control = &self.control;
         let mut found = self.kept_keys.borrow().clone();

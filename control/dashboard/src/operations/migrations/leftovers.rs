@@ -1,6 +1,7 @@
 //! Deletes the keys that copies have left in groups which do not serve their slots (INVARIANT M-3).
 //!
-//! A batch does that itself. If it fails, or its leader ends, it is repeated here while the group takes part in no batch.
+//! A batch deletes its own leftovers. If that fails, or its leader ends, the deletion is repeated here while
+//! the group takes part in no batch.
 
 use std::rc::Rc;
 
@@ -34,7 +35,7 @@ impl TransferObserver for Cleaned {
 }
 
 impl Migrations {
-    /// Deletes leftovers until it is aborted.
+    /// Deletes leftovers until the task is aborted.
     pub(super) async fn clean_up(self: Rc<Self>) {
         let control = &self.control;
         loop {
@@ -111,7 +112,8 @@ impl Migrations {
         Ok(())
     }
 
-    /// Deletes the leftovers in a group that is busy for the caller; with `only`, those of the slots of one other group.
+    /// Deletes the leftovers in a group that the caller has marked as busy. With `only`, deletes just the
+    /// leftovers of the slots that this other group serves.
     pub(super) async fn delete_leftovers(&self, group: u16, only: Option<u16>) -> Result<()> {
         let mut result = Ok(());
         let mut owners = self.control.read(|product| leftovers_in(product, group));
@@ -171,8 +173,9 @@ impl Migrations {
                 }
                 None => leftovers.delete(&slot_set(slots)).await?,
             }
-            // If it has just restarted without its data, the replica that replaces it still has the keys. This also updates
-            // its number of keys, which would otherwise be reported as keys without slots.
+            // If the cleaned primary has just restarted without its data, the replica that replaces it still
+            // has the keys. The confirmation also updates the primary's number of keys, which would otherwise
+            // be reported as keys without slots.
             primaries.confirm().await?;
         }
         // A replica that is being promoted may have stopped following before the deletion.

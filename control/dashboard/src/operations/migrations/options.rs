@@ -16,7 +16,8 @@ fn decode(slot: &Slot) -> Result<MoveOptions, serde_json::Error> {
     serde_json::from_value(slot.action.options.clone().into())
 }
 
-/// The stored options of slots that migrate together. Instead of damaged ones, they get the defaults, which delete no stray keys.
+/// The stored options of slots that migrate together. Damaged options are replaced by the defaults, which
+/// delete no stray keys.
 pub(super) fn of_slots(control: &Control, slots: &[u16]) -> MoveOptions {
     let stored = control.read(|product| decode(product.slot(*slots.first()?).ok()?).ok());
     stored.unwrap_or_default()
@@ -41,7 +42,6 @@ impl Migrations {
     /// Checks a request, and stores it. For slots that wait with keys above `max_key_bytes`, it only changes that limit.
     pub(crate) async fn request(
         &self,
-
         slots: &[(u16, u16)],
         allow: Allowed,
         options: &MoveOptions,
@@ -86,7 +86,7 @@ impl Migrations {
         let own = of_slots(&self.control, slots);
         let (keys, bytes) = self.rates();
         let lower = |rates: [u64; 2]| rates.into_iter().filter(|rate| *rate > 0).min().unwrap_or(0);
-        // INVARIANT D-10: `stray_keys.rs` deletes them.
+        // INVARIANT D-10: only `stray_keys.rs` deletes stray keys, never the transfer itself.
         let stray = if own.stray == StrayKeys::Delete { StrayKeys::Refuse } else { own.stray };
         MoveOptions {
             keys_per_second: lower([own.keys_per_second, keys]),
@@ -96,7 +96,7 @@ impl Migrations {
         }
     }
 
-    /// `None`: their request deletes no stray keys.
+    /// The consent with which the request for these slots deletes stray keys. `None` if it deletes none.
     pub(super) fn requested_deletion(&self, slots: &[u16]) -> Option<Consent> {
         let is_confirmed =
             slots.iter().all(|slot| self.consents.borrow().get(slot) == Some(&Consent::Given));
@@ -105,7 +105,8 @@ impl Migrations {
     }
 }
 
-/// `None` unless all slots are on their way to these groups, with such a limit.
+/// The changes that set `max_key_bytes` of these slots to `bytes`. `None` unless all slots already migrate to
+/// the given groups, and have such a limit.
 fn with_key_limit(
     product: &Product,
     slots: &[(u16, u16)],

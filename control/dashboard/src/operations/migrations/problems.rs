@@ -90,7 +90,8 @@ impl Migrations {
         problems
     }
 
-    /// Cancels a batch and the waiting slots of the same groups, which would stall next. `None`: that would not end it.
+    /// The remedy that cancels a batch and the waiting slots of the same groups, which would stall next.
+    /// `None` if a cancellation would not end the batch.
     fn cancellation(&self, running: &Running) -> Option<Remedy> {
         let is_stuck = running.has_begun() && !running.do_servers_answer.get();
         if running.is_final.get() || running.is_cancelled.get() || is_stuck {
@@ -137,7 +138,7 @@ fn remedy(label: &str, command: String, order: Order) -> Remedy {
     Remedy { label: label.to_owned(), command, order }
 }
 
-/// An error with the quotes of a text for the page.
+/// Replaces the backticks of an error by quotation marks, for a text on the page.
 fn plain(error: &str) -> String {
     error.replace('`', "\"")
 }

@@ -41,7 +41,8 @@ pub(crate) fn changes(
     let mut changes = product.request_migrations(slots)?;
     for change in &mut changes {
         if let ProductChange::Slot(Slot { action, .. }) = change {
-            (action.allows_eviction, action.allows_scripts) = (allow.eviction, allow.scripts);
+            action.allows_eviction = allow.eviction;
+            action.allows_scripts = allow.scripts;
         }
     }
     Ok(changes)
@@ -76,7 +77,7 @@ pub(crate) async fn check(
     if super::options::may_copy(control, options) {
         transfers = with_methods(transfers).await?;
     }
-    // A consent to a copy is none to moving keys one by one, if the copy fails later.
+    // Consent to a copy does not extend to moving keys one by one, if the copy fails later.
     let is_copy =
         super::options::may_copy(control, options) && transfers.iter().all(KeyTransfer::is_copy);
     let allow = Allowed { scripts: allow.scripts && !is_copy, ..allow };
@@ -125,7 +126,8 @@ async fn risk_of_other_clients(
     others.risk()
 }
 
-/// Chooses the methods of transfers. Without those whose servers do not answer: their batches choose later.
+/// Chooses the methods of transfers. Transfers whose servers do not answer are left out: their batches choose
+/// later.
 async fn with_methods(transfers: Vec<KeyTransfer>) -> Result<Vec<KeyTransfer>, Refusal> {
     let deadline = Instant::now() + CHOICE_TIMEOUT;
     let mut chosen = Vec::new();
@@ -168,7 +170,7 @@ fn transfers(
     pairs.into_iter().filter_map(transfer).collect()
 }
 
-/// What the clients of the proxies use, as far as these answer.
+/// What the clients of the proxies use, from the proxies that answer.
 pub(super) async fn ask_readiness(control: &Control) -> Vec<ReadinessReport> {
     let proxies = control.all_proxies();
     join_all(proxies.iter().map(|proxy| control.proxies.readiness(proxy)))

@@ -17,8 +17,9 @@ use crate::control::Control;
 use crate::control::guard::Consent;
 use crate::product::{Batch, is_promoting};
 
-/// A key of this size blocks its source for about 100 ms. The event log names so many of each batch.
+/// A key of this size blocks its source for about 100 ms.
 const LARGE_KEY_BYTES: u64 = 10 << 20;
+/// The event log names at most this many large keys of each batch.
 const LARGE_KEYS_MAX: usize = 10;
 
 /// The delays before a failed copy starts again.
@@ -28,23 +29,23 @@ const COPY_DELAY_MAX: Duration = Duration::from_secs(300);
 /// The progress of a batch.
 #[derive(Clone, Debug)]
 pub struct BatchProgress {
-    /// The groups.
+    /// The group that the slots leave.
     pub source: u16,
-    /// See `source`.
+    /// The group that receives the slots.
     pub target: u16,
     /// The slots.
     pub slots: Vec<u16>,
     /// The keys that the bulk transfer has moved. Requests move further keys.
     pub keys: u64,
-    /// Their bytes.
+    /// The bytes of the keys that the bulk transfer has moved.
     pub bytes: u64,
     /// The estimated number of keys of the slots at the start.
     pub keys_total: u64,
     /// When the batch began.
     pub begun: Instant,
-    /// Why it makes no progress.
+    /// Why the batch makes no progress.
     pub error: Option<String>,
-    /// The state of its copy. `None`: keys move one by one.
+    /// The state of the batch's copy. `None`: keys move one by one.
     pub copy: Option<CopyReport>,
 }
 
@@ -54,17 +55,19 @@ pub(super) struct Running {
     pub(super) is_paused: Cell<bool>,
     /// The keys have to return to the source.
     pub(super) is_cancelled: Cell<bool>,
-    /// They do, or all have arrived at the target: the batch cannot be cancelled.
+    /// The batch cannot be cancelled any more: its keys are already returning, or all have arrived at the
+    /// target.
     pub(super) is_final: Cell<bool>,
-    /// Its keys could not return, so it has changed its direction once more.
+    /// The keys could not return, so the batch has changed its direction once more.
     pub(super) has_turned_again: Cell<bool>,
-    /// What its transfers have found out.
+    /// What the batch's transfers have found out.
     pub(super) notes: Rc<TransferNotes>,
     /// Keys that the target has evicted, and that are not in the event log yet.
     evicted: Cell<u64>,
     /// The transfer has to use new limits.
     pub(super) has_new_rates: Cell<bool>,
-    /// Before it begins, the target deletes the keys that it has in the slots. With consent, also the only copies.
+    /// Before the batch begins, the target deletes the keys that it has in the slots. With consent, it also
+    /// deletes keys that have no other copy.
     pub(super) stray_deletion: Cell<Option<Consent>>,
     /// The stray keys that were deleted, and are not in the event log yet.
     pub(super) deleted: Cell<u64>,
@@ -74,7 +77,7 @@ pub(super) struct Running {
     pub(super) do_servers_answer: Cell<bool>,
     /// The first large keys that have moved, with their size.
     large_keys: RefCell<BTreeMap<String, u64>>,
-    /// The keys that were compared after their move, and the different ones.
+    /// How many keys were compared after their move, and how many of them differed.
     pub(super) compared: Cell<[u64; 2]>,
     /// The rate limits of a copy.
     pub(super) limits: Rc<TransferLimits>,

@@ -23,8 +23,9 @@ use crate::product::batch_with_source_user;
 /// How long a promotion waits for the target. Both groups may have lost their primaries.
 const PROMOTION_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// A deletion that has failed is repeated for so long, with these pauses.
+/// For how long a deletion that has failed is repeated.
 const DELETION_TIME_MAX: Duration = Duration::from_mins(10);
+/// The pause between two attempts to delete a user.
 const DELETION_PAUSE: Duration = Duration::from_millis(250);
 
 /// Creates the user for a new batch. False if the batch has none.
@@ -73,7 +74,8 @@ pub(crate) async fn admit_new_primary(control: &Control, group: u16) {
     }
 }
 
-/// The users whose deletion is repeated, by source and target. `None`: it is no longer due.
+/// The users whose deletion is repeated, by source and target. An entry holds `None` when its deletion is no
+/// longer due.
 #[derive(Default)]
 pub(super) struct UserDeletions(RefCell<BTreeMap<(u16, u16), DueUser>>);
 
@@ -106,7 +108,8 @@ impl UserDeletions {
         });
     }
 
-    /// Before a batch creates the user again. Waits for an attempt that has begun.
+    /// Stops repeating a deletion, before a batch creates the user again. Waits for an attempt that has
+    /// begun.
     pub(super) async fn cancel(&self, ends: (u16, u16)) {
         let due = self.0.borrow_mut().remove(&ends);
         if let Some(due) = due {

@@ -31,7 +31,7 @@ use crate::product::{Batch, batch_with_source_user};
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Migrations {
-    /// Returns the batch in its next state; `None`: it has ended.
+    /// Takes the next step of a batch. Returns the batch in its next state, or `None` if it has ended.
     pub(super) async fn step(&self, batch: &Batch, running: &Rc<Running>) -> Result<Option<Batch>> {
         let control = &self.control;
         if running.waits_for_promotion() {
@@ -135,7 +135,7 @@ impl Migrations {
         }
         control.change(|product| Ok(batch.arrived(product))).await?;
         self.add_arrival(batch);
-        // Now with the replicas of the target.
+        // This update also names the replicas of the target.
         update_proxies(control, batch).await;
         info!(
             control.log,
@@ -148,8 +148,8 @@ impl Migrations {
         Ok(())
     }
 
-    /// Checks that the primaries of groups answer. Otherwise, proxies wait for them during an update of the slots, and no
-    /// other update is possible, such as that for a failover.
+    /// Checks that the primaries of groups answer. Otherwise, proxies wait for them during an update of the
+    /// slots, and no other update is possible, such as one for a failover.
     pub(super) async fn check_servers(&self, groups: &[u16]) -> Result<()> {
         let addrs = Vec::from_iter(groups.iter().filter_map(|group| self.control.primary(*group)));
         let silent = self.control.servers.silent(&addrs, CHECK_TIMEOUT).await;
@@ -159,7 +159,8 @@ impl Migrations {
         }
     }
 
-    /// The target does not answer while the slots are locked. No proxy has used it yet, so the source serves them again.
+    /// Lets the source serve locked slots again, because the target does not answer. No proxy has used the
+    /// target yet.
     async fn give_back(&self, batch: &Batch, error: DashboardError) -> Result<Batch> {
         let control = &self.control;
         // After a cancelled migration, both servers have keys.
@@ -200,19 +201,19 @@ impl Migrations {
             running.has_new_rates.set(false);
             let transfer = self.transfer(&primaries, batch, running);
             let transfer = transfer.ok_or_else(|| of_server("the slots are offline"))?;
-            let turns =
+            let must_turn =
                 is_cancelled && turns::check_cancellation(control, batch, &transfer, running).await;
-            // ORDER: after these requests, because a promotion can begin during them.
-            if must_restart() || (is_cancelled && !turns) {
+            // ORDER: this check comes after the requests above, because a promotion can begin during them.
+            if must_restart() || (is_cancelled && !must_turn) {
                 continue;
             }
-            if turns {
+            if must_turn {
                 return turns::turn(control, batch, running).await.map(Some);
             }
             let transfer = with_admission(control, transfer, admitted)?;
             let left = tokio::select! {
                 biased;
-                left = self.move_and_check( &transfer, running) => left,
+                left = self.move_and_check(&transfer, running) => left,
                 // A server that hangs would delay the batch until its request times out.
                 () = primaries.replaced() => continue,
             };
@@ -242,7 +243,6 @@ impl Migrations {
     /// The transfer of a batch; `None`: there are no keys.
     pub(super) fn transfer(
         &self,
-
         primaries: &CheckedPrimaries<'_>,
         batch: &Batch,
         running: &Rc<Running>,
@@ -259,7 +259,6 @@ impl Migrations {
     /// Moves the keys, and returns what the source still has.
     async fn move_and_check(
         &self,
-
         transfer: &KeyTransfer,
         running: &Running,
     ) -> Result<Remaining, TransferError> {

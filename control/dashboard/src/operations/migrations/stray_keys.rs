@@ -1,6 +1,7 @@
 //! Deletes the keys that a target has in the slots of a pending batch, if an operator has requested it.
 //!
-//! Invariants: D-10 no leader deletes stray keys after another one has begun their batch.
+//! Invariants: D-10 no leader deletes stray keys after another leader has begun the batch of their slots.
+//! Otherwise it could delete keys that have migrated.
 
 use std::rc::Rc;
 
@@ -15,8 +16,8 @@ use crate::error::Result;
 use crate::product::{Batch, Refusal, slots_text};
 
 impl Migrations {
-    /// Lets the waiting batches whose slots are all among these delete the stray keys of their target. Keys that the source
-    /// does not have need consent. The batch checks this again for each key.
+    /// Lets the waiting batches whose slots are all among `slots` delete the stray keys of their target. Keys
+    /// that the source does not have need consent. The batch checks this again for each key.
     pub(crate) async fn delete_stray_keys(&self, slots: &[u16], consent: Consent) -> Result<()> {
         let is_waiting = |slot: &u16| {
             let state = self
@@ -57,7 +58,6 @@ impl Migrations {
     /// Ends the deletions of earlier leaders, and deletes the stray keys if that was requested (INVARIANT D-10).
     pub(super) async fn handle_stray_keys(
         &self,
-
         transfer: &KeyTransfer,
         running: &Running,
     ) -> Result<()> {

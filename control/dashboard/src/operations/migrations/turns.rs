@@ -1,7 +1,8 @@
 //! Changes the direction of a batch whose keys are on both servers.
 //!
-//! A cancelled batch returns to its source, unless its keys cannot. If that only shows on the way back, the batch turns once
-//! more. The product does not store that a batch returns, so every batch whose target had keys at its start is treated so.
+//! A cancelled batch returns to its source, unless its keys cannot return. If that only shows on the way
+//! back, the batch turns once more. The product does not store that a batch returns, so every batch whose
+//! target had keys at its start is treated as one that returns.
 
 use coordinator::codis3::ActionState;
 use slog::info;
@@ -39,7 +40,7 @@ pub(super) async fn after_failure(
         return Err(of_server(error));
     }
     let reason = transfer::reason_to_turn(transfer).await;
-    // ORDER: after these requests, because a promotion can begin during them.
+    // ORDER: this check comes after the requests above, because a promotion can begin during them.
     let may_turn = !running.waits_for_promotion() && !primaries.is_replaced();
     let reason = match reason {
         Some(reason) if may_turn => reason,
@@ -64,7 +65,8 @@ pub(super) async fn turn(control: &Control, batch: &Batch, running: &Running) ->
     let target = batch.source;
     {
         let mut progress = running.progress.borrow_mut();
-        (progress.source, progress.target) = (source, target);
+        progress.source = source;
+        progress.target = target;
     }
     info!(
         control.log,

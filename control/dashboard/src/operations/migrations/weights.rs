@@ -5,7 +5,7 @@
 //! | keys, memory | INFO of each primary, the same for all slots of the group |
 //! | load         | the proxies count the requests of each slot               |
 //!
-//! A codis-proxy does not count them. Then the load is also from INFO.
+//! A codis-proxy does not count requests per slot. With such a proxy, the load also comes from INFO.
 //!
 //! Bounds: one question per primary, and two per proxy.
 

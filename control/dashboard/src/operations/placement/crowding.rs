@@ -21,7 +21,7 @@ use crate::product::Product;
 const PERIOD: Duration = Duration::from_secs(10);
 const SAMPLE_AGE_MAX: Duration = Duration::from_mins(10);
 
-/// Below these, a single server has no trouble with the whole product.
+/// Below these numbers of keys and requests, a single server has no trouble with the whole product.
 const KEYS_MIN: u64 = 500;
 const REQUESTS_PER_SECOND_MIN: u64 = 1000;
 
@@ -40,7 +40,7 @@ struct Sample {
     fullest: Option<FullestSlot>,
 }
 
-/// If this changes, a sample is outdated.
+/// What a sample depends on. If any of it changes, the sample is outdated.
 #[derive(PartialEq)]
 struct SampleBasis {
     /// The primary with most keys.

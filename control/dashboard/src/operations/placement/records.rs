@@ -21,19 +21,20 @@ use crate::product::Refusal;
 const ASK_PERIOD: Duration = Duration::from_secs(5);
 const WRITE_PAUSE: Duration = Duration::from_secs(30);
 
-/// ZooKeeper takes less than a megabyte.
+/// The size limit of the document. A node of ZooKeeper holds less than a megabyte.
 const BYTES_MAX: usize = 512 << 10;
 
 /// What the leader knows of the stored records.
 #[derive(Default)]
 pub(crate) struct Records {
-    /// `None` until they are read. Its lock keeps a dismissed record from being stored again.
+    /// The stored records, or `None` until they are read. The lock keeps a dismissed record from being stored
+    /// again.
     known: Mutex<Option<KeyUsage>>,
-    /// Their vouches, for readers that cannot wait for the lock.
+    /// The vouches of the records, for readers that cannot wait for the lock.
     vouches: RefCell<Vouches>,
 }
 
-/// Records that cannot be read count as dropped.
+/// Reads the records from the store. Records that cannot be decoded count as dropped.
 pub(crate) async fn stored(control: &Control) -> Result<KeyUsage, Refusal> {
     let data = control
         .store
@@ -96,7 +97,8 @@ impl Records {
         }
     }
 
-    /// `None` unless it has written.
+    /// Asks the proxy whose turn it is for its records, and stores the new ones. Returns `None` if nothing
+    /// was written.
     async fn collect(&self, control: &Control, turn: usize) -> Option<()> {
         let mut known = self.known.lock().await;
         let proxies = control.all_proxies();
@@ -108,7 +110,9 @@ impl Records {
             control.proxies.send_vouches(proxy, &vouches).await;
         }
         live.shrink(|_| true);
-        live.has_records().then_some(())?;
+        if !live.has_records() {
+            return None;
+        }
         if known.is_none() {
             *known = Some(stored(control).await.ok()?);
         }
@@ -121,7 +125,8 @@ impl Records {
         Some(())
     }
 
-    /// Removes records from all proxies and from the store. Returns the most that one of them had.
+    /// Removes records from all proxies and from the store. Returns the largest number that one proxy or the
+    /// store has removed.
     pub(crate) async fn dismiss(&self, control: &Control, dismissal: &Dismissal) -> Result<usize> {
         let mut known = self.known.lock().await;
         let mut count = 0;

@@ -82,7 +82,7 @@ impl Backup {
         Ok(backup)
     }
 
-    /// Its groups, slots and Sentinels, checked by the rules of a product.
+    /// The backup's groups, slots and Sentinels, checked by the rules of a product.
     pub(super) fn product(&self, product_name: &str) -> Result<Product, Refusal> {
         if self.product_name != product_name {
             return Err(Refusal::new(format!(

@@ -1,11 +1,11 @@
-//! Proxies that have stopped in order: they are removed from the product, so that they block nothing.
+//! Proxies that have shut down cleanly: they are removed from the product, so that they block nothing.
 //!
 //! A proxy that an operator has added does not register when it starts again. So its address is kept and queried.
 //!
 //! A proxy that returns from a crash with another address replaces its former entry.
 //!
-//! Invariants: G-3 a proxy is only signed off after its process has reported that its last request has ended, or if the lock of the
-//! store or the end of its lease excludes that process.
+//! Invariants: G-3 a proxy is only signed off after its process has reported that its last request has ended,
+//! or if the lock of the store or the end of its lease shows that this process cannot serve clients any more.
 //!
 //! Bounds: the last [`DEPARTED_MAX`] such proxies, each with one query per [`PERIOD`].
 
@@ -36,15 +36,16 @@ const PERIOD: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct DepartedProxies {
     proxies: RefCell<Vec<Proxy>>,
-    /// Held while they are stored.
+    /// Held while the list of departed proxies is stored.
     saving: Mutex<()>,
     /// The locks of [`Self::start_or_removal_lock`], by the token of the proxy.
     locks: RefCell<BTreeMap<String, Weak<Mutex<()>>>>,
 }
 
 impl DepartedProxies {
-    /// Held while a proxy is started or removed. One that stops may return at once. If it were started before its removal is
-    /// stored, it would serve clients without ever getting another update.
+    /// The lock that is held while a proxy is started or removed. A proxy that stops may return at once. If
+    /// it were started before its removal is stored, it would serve clients without ever getting another
+    /// update.
     pub(super) fn start_or_removal_lock(&self, token: &str) -> Arc<Mutex<()>> {
         let mut locks = self.locks.borrow_mut();
         locks.retain(|_, lock| lock.strong_count() > 0);
@@ -116,11 +117,11 @@ pub(super) async fn remove(registry: &ProxyRegistry, proxy: &Proxy, stats: &Stat
     if control.answering(vec![proxy.clone()], PERIOD).await.iter().any(|(_, now)| !has_ended(now)) {
         return Ok(());
     }
-    let returns =
+    let registers_itself =
         stats.registration.as_ref().is_some_and(|registration| registration.has_dashboard_argument);
-    if !returns && !stats.draining {
+    if !registers_itself && !stats.draining {
         update(registry, |departed| {
-            // An operator may have removed it.
+            // An operator may have removed the proxy.
             if control.read(|product| product.proxy(token).is_some()) {
                 departed.retain(|other| other.admin_addr != proxy.admin_addr);
                 departed.push(proxy.clone());
@@ -163,7 +164,7 @@ pub(super) async fn remove_former(
             continue;
         }
         // INVARIANT F-7, G-3.
-        let Ok(_turn) = control.filling(token).try_lock_owned() else { continue };
+        let Ok(_filling) = control.filling(token).try_lock_owned() else { continue };
         let removal = |product: &Product| {
             let is_same = product.proxy(token)?.start_time == former.start_time;
             is_same.then(|| ProductChange::RemoveProxy(token.clone()))

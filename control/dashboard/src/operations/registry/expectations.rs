@@ -23,13 +23,15 @@ const RENEWAL_PERIOD: Duration = Duration::from_secs(2);
 /// How often the leader checks which primaries have a successor.
 const SUCCESSOR_PERIOD: Duration = Duration::from_millis(500);
 
-/// An expectation lasts for so much longer than the session of a leader that has crashed: the next one renews it.
+/// An expectation lasts for so much longer than the session of a leader that has crashed: the next leader
+/// renews it.
 const ELECTION_TIME: Duration = Duration::from_secs(5);
 
-/// A short session does not shorten it: the next leader may be slow, or its coordinator may have an election.
+/// The least time for which an expectation is valid, even with a short session: the next leader may be slow,
+/// or its coordinator may have an election.
 const VALID_MIN: Duration = Duration::from_secs(20);
 
-/// Sends changes and renewals until it is aborted.
+/// Sends changes and renewals until the task is aborted.
 pub(crate) async fn run(control: Rc<Control>, failover: Rc<Failover>) {
     let mut sent = BTreeMap::new();
     let mut renewal = Instant::now();

@@ -31,7 +31,8 @@ use crate::product::{KEY_SPACE, Refusal};
 
 const REFUSED_MAX: usize = 64;
 
-/// Longer than the delay of a proxy between two attempts.
+/// For how long a refused proxy is shown. It is longer than the delay between two attempts of a proxy to
+/// join.
 const REFUSED_TIME: Duration = Duration::from_secs(30);
 
 /// The proxies that wait for a confirmation, by address, with the risk.
@@ -92,7 +93,8 @@ pub(super) async fn add_proxy(
         Some(table) => Some((new_groups(control, &table).await?, table)),
         None => None,
     };
-    // It only asks because no leader has queried it for a while. All its slots would wait for a primary that hangs.
+    // A serving proxy only asks because no leader has queried it for a while. If it were started again, all
+    // its slots would wait for a primary that hangs.
     let is_serving = stats.online
         && consent == Consent::Missing
         && generation != Generation::default()
@@ -127,7 +129,7 @@ pub(super) async fn add_proxy(
         control.report(action).await;
         control.fill(&all_slots()).await?;
     }
-    // Its machine may also have a new dashboard.
+    // The proxy's machine may also have a new dashboard.
     control.leases.read_panel().await;
     Ok(())
 }
@@ -183,7 +185,7 @@ async fn brought_table(
             let risk = format!("the proxy {addr} has other slots than the product, so {loss}");
             guard::require(consent, risk)?;
         }
-        // It may have missed the end of a change.
+        // The proxy may have missed the end of a change.
         let own = routing::placement::RuleSet { wait_ms: None, ..table.placement.clone() };
         let risk = control.read(|product| placement::risk_of_rules(&own, product.placement()));
         guard::check(consent, risk.map(|risk| format!("on the proxy {addr}, {risk}")))?;

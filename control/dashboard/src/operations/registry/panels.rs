@@ -13,7 +13,7 @@ use crate::control::Control;
 /// How often the running dashboards are read.
 const PERIOD: Duration = Duration::from_secs(2);
 
-/// Follows the running dashboards until it is aborted.
+/// Follows the running dashboards until the task is aborted.
 pub(crate) async fn follow_dashboards(control: Rc<Control>) {
     let leases = &control.leases;
     while leases.are_possible() {

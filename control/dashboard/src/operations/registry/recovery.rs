@@ -79,7 +79,7 @@ pub(super) async fn restore(
     let all = read_tables(control, backup.proxies).await;
     // A proxy that serves clients knows better than the keys.
     let has_witness = all.iter().any(|table| table.is_online && table.has_slots());
-    // It also knows whether an import runs.
+    // Such a proxy also knows whether an import runs.
     let marks = if has_witness { Marks::default() } else { Marks::of(control, &new).await };
     let corrected = if by_keys || !has_witness {
         check_keys(control, &mut new, by_keys, &marks, consent).await?
@@ -109,7 +109,8 @@ pub(super) async fn restore(
     replace(control, &all, Some(backup.generation), &text, plan).await
 }
 
-/// Compares a product with the keys on its servers. With `by_keys`, corrects its slots, and returns the end of the result.
+/// Compares a product with the keys on its servers. With `by_keys`, corrects its slots, and returns the end
+/// of the result's text.
 async fn check_keys(
     control: &Control,
     product: &mut Product,
@@ -146,8 +147,9 @@ async fn check_keys(
 /// What the primaries say about an import that has not ended.
 #[derive(Default)]
 struct Marks {
-    /// Their keys belong to an import.
+    /// The primaries whose keys belong to an import.
     marked: Vec<String>,
+    /// The primaries that have not listed their function libraries.
     unknown: Vec<String>,
 }
 
@@ -200,7 +202,7 @@ async fn unmark(control: &Control, marked: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// The end of a result, with the replicas whose roles cannot be checked.
+/// The end of a result's text, with the replicas whose roles cannot be checked.
 async fn silent_replicas(control: &Control, product: &Product) -> String {
     let replicas = product.groups().flat_map(|group| group.servers.iter().skip(1));
     let silent = async |addr: String| control.servers.state(&addr).await.is_err().then_some(addr);

@@ -57,16 +57,17 @@ pub(super) async fn groups_of(
             table.iter().find(|slot| slot.backend_addr == primary && slot.migrate_from.is_empty());
         known.extend(slot.into_iter().flat_map(|slot| slot.replica_groups.concat()));
         let kept = groups.iter().map(|group| &group.servers).find(|addrs| addrs.contains(&primary));
-        (id, registry(&control.servers, primary, kept.cloned().unwrap_or_default(), known).await)
+        let kept = kept.cloned().unwrap_or_default();
+        (id, group_servers(&control.servers, primary, kept, known).await)
     };
     let primaries = control.read(|product| product.groups_for(table, is_own))?;
     Ok(join_all(primaries.into_iter().map(search)).await.into_iter().collect())
 }
 
-/// A primary and its replicas. The registry that the proxy has `kept` all stay, whatever their role: a promotion may be
-/// unfinished. Another `known` server stays unless both answer and it does not follow the primary: it may have another
-/// use by now.
-async fn registry(
+/// A primary and its replicas. All servers that the proxy has `kept` stay, whatever their role: a promotion
+/// may be unfinished. Another `known` server stays unless it and the primary answer, and it does not follow
+/// the primary: it may have another use by now.
+async fn group_servers(
     servers: &Servers,
     primary: String,
     kept: Vec<String>,
@@ -80,9 +81,9 @@ async fn registry(
     };
     let mut run_ids: BTreeSet<String> =
         of_primary.iter().map(|info| field(info, "run_id")).collect();
-    let mut registry = vec![primary.clone()];
+    let mut found = vec![primary.clone()];
     for addr in kept.iter().chain(&known).chain(&listed) {
-        if registry.contains(addr) {
+        if found.contains(addr) {
             continue;
         }
         let is_in_group = match servers.info(addr).await {
@@ -100,10 +101,10 @@ async fn registry(
             Err(_) => kept.contains(addr) || known.contains(addr),
         };
         if is_in_group {
-            registry.push(addr.clone());
+            found.push(addr.clone());
         }
     }
-    registry
+    found
 }
 
 /// The changes that give a product the slots of a proxy, and its Sentinels if it follows some.

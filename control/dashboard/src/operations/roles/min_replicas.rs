@@ -3,7 +3,8 @@
 //! A primary needs one replica less than it has: if one fails, writes continue. So a group with a single replica has no
 //! such limit. A new primary starts without a limit, because its replicas connect later (`servers.rs`).
 //!
-//! Only if the setting `min_replicas_to_write` is not 0. Otherwise, the dashboard never changes the value.
+//! This only applies if the setting `min_replicas_to_write` is not 0. Otherwise, the dashboard never changes
+//! the value.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::control::Control;
 
 const PERIOD: Duration = Duration::from_secs(2);
 
-/// Sets the values until it is aborted.
+/// Sets the value on each primary until the task is aborted.
 pub(crate) async fn run(control: Rc<Control>) {
     let wanted = control.settings.min_replicas_to_write;
     if wanted == 0 {

@@ -167,7 +167,7 @@ pub(crate) async fn synchronize(control: &Control, addr: &str, consent: Consent)
             }
             return refill(control, addr).await;
         }
-        // The loop applies the guard when it and its primary answer.
+        // The loop in `roles.rs` applies the guard when the server and its primary answer.
         _ => {
             histories::update(control, look.id, |_| {}).await?;
             return request(control, addr).await;
@@ -177,7 +177,8 @@ pub(crate) async fn synchronize(control: &Control, addr: &str, consent: Consent)
     release(control, addr).await
 }
 
-/// Makes the primary of the product a primary, with the data that it has.
+/// Gives the role of a primary to the server that the product lists as the primary, with the data that it
+/// has.
 async fn keep_primary(control: &Control, look: &Look, consent: Consent) -> Result<()> {
     let id = look.id;
     let addr = &look.primary;

@@ -45,7 +45,8 @@ impl GroupFacts<'_> {
         })
     }
 
-    /// It answers INFO with an error. No promotion ends that, because it is alive.
+    /// The problem of a primary that answers INFO with an error. No promotion solves it, because the primary
+    /// is alive.
     pub(super) fn blocked_primary(&self) -> Option<Problem> {
         let cause = self.cause(self.addr());
         let password_advice =
@@ -68,7 +69,7 @@ impl GroupFacts<'_> {
         ))
     }
 
-    /// Clients get errors, although no rule knows why.
+    /// The problem of a primary whose requests from a proxy fail, for a reason that no other check has found.
     pub(super) fn refused_clients(&self) -> Option<Problem> {
         let (proxy, cause) = self.proxy_refusal?;
         let text = format!(
@@ -117,7 +118,8 @@ impl GroupFacts<'_> {
     }
 }
 
-/// The text for a memory that is soon full. Its steps are coarse, because a new text is announced.
+/// The text for a primary whose memory will soon be full. The time has coarse steps, because each new text is
+/// announced.
 fn filling(
     ServerMemory { used, limit, .. }: ServerMemory,
     bytes_per_second: u64,

@@ -136,7 +136,8 @@ impl GroupFacts<'_> {
         )
     }
 
-    /// It has no remedy: nothing shows that the primary has its writes (INVARIANT W-3).
+    /// The problem of a server that may have the only copy of keys. It offers choices but no remedy, because
+    /// nothing shows that the primary has this server's writes (INVARIANT W-3).
     fn only_copy(&self, addr: &str) -> Problem {
         let primary = self.addr();
         let mut text = format!(

@@ -1,7 +1,8 @@
 //! The problems of a primary that has restarted, and does not serve.
 //!
-//! INVARIANT W-3: a command is only the remedy if it loses no write that is known to be acknowledged. Otherwise the text says
-//! what is unknown, how to look, and what each choice loses.
+//! INVARIANT W-3: a problem only offers a command as its remedy if the command loses no write that is known
+//! to be acknowledged. Otherwise the problem's text says what is unknown, how to look, and what each choice
+//! loses.
 
 use admin_api::problems::ProblemKind;
 
@@ -37,7 +38,8 @@ impl GroupFacts<'_> {
         Problem::new(ProblemKind::RestartedPrimary, text)
     }
 
-    /// A primary that lacks data of the server `best`, or may lack some. `why` it is not replaced is the end of a text.
+    /// The problem of a primary that lacks data of the server `best`, or may lack some. `why` is appended to
+    /// the finding, and says why the primary is not replaced.
     pub(super) fn lost_primary(&self, best: &str, why: &str) -> Problem {
         let addr = self.addr();
         let problem = |text| Problem::new(ProblemKind::LostPrimary, text);
@@ -86,7 +88,7 @@ impl GroupFacts<'_> {
         )
     }
 
-    /// INVARIANT W-2: the numbers of keys do not show which one is later.
+    /// INVARIANT W-2: the numbers of keys do not show which of two servers has the later writes.
     fn unknown_order(&self, best: &str) -> String {
         let addr = self.addr();
         let look = if self.compared.lineage.server(best).has_uneven_files {

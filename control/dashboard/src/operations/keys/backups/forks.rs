@@ -34,9 +34,9 @@ const HOLD_MAX: Duration = Duration::from_millis(500);
 pub(super) struct Forks {
     turn: Arc<Mutex<()>>,
     last: RefCell<Option<Hold>>,
-    /// Notified when delays have been owed.
+    /// Notified when servers may have snapshot delays that must be restored.
     owed: Notify,
-    /// The store has owed delays.
+    /// Whether the store lists delays that must be restored.
     is_stored: Cell<bool>,
 }
 
@@ -72,7 +72,7 @@ fn obstacle(addr: &str, state: &ServerState, has_sentinels: bool) -> Option<KeyH
 }
 
 impl Backups {
-    /// INVARIANT D-15.
+    /// Locks all slots, so that the command can let all primaries fork at one moment (INVARIANT D-15).
     pub(in crate::operations::keys) async fn hold(self: &Rc<Self>, id: &str) -> Result<KeyHold> {
         let control = &self.control;
         let layout = self.layout(id)?;
@@ -111,7 +111,7 @@ impl Backups {
         is_held.await.map(KeyHold::Held).map_err(failed)
     }
 
-    /// The delays that have to change. They are stored (INVARIANT D-18).
+    /// The snapshot delays that have to be set to 0. Their old values are stored first (INVARIANT D-18).
     async fn delays_of(&self, layout: &KeyLayout) -> Result<Result<Vec<SyncDelay>, KeyHold>> {
         let control = &self.control;
         let servers = &self.control.servers;
@@ -191,7 +191,7 @@ impl Backups {
                 }
             }
             if self.forks.is_stored.take() {
-                // After an error, the next leader does it.
+                // After an error, the next leader clears the document.
                 let _ = control.store_document(Document::SyncDelays, &serde_json::Map::new()).await;
             }
             self.forks.owed.notified().await;

@@ -10,7 +10,8 @@ use crate::events::now;
 use crate::order::OrderResult;
 use crate::problem::Problem;
 
-/// Without scheduled backups, no later one may end the problem of a failure. So it ends after this many seconds.
+/// Without scheduled backups, there may be no later backup that ends the problem of a failure. So the problem
+/// ends after this many seconds.
 const UNSCHEDULED_FAILURE_SECONDS: u64 = 26 * 3600;
 
 impl Backups {

@@ -1,9 +1,11 @@
-//! Runs an import while this dashboard leads. Each attempt copies all keys, and then follows until something ends it.
+//! Runs an import while this dashboard leads. Each attempt copies all keys, and then follows the sources
+//! until an order or a failure ends it.
 //!
 //! Only requests to servers are interrupted, never a write to the store.
 //!
-//! Bounds: the delay between two attempts grows up to [`RETRY_DELAY_MAX`]. Each copy forks or scans the sources, so none begins
-//! by itself after two that have failed for one key or one lasting reason, or after [`CAUSES_MAX`] such causes. Outages do not count.
+//! Bounds: the delay between two attempts grows up to [`RETRY_DELAY_MAX`]. Each copy forks or scans the
+//! sources, so no copy begins automatically after two copies have failed for the same key or the same lasting
+//! reason, or after [`CAUSES_MAX`] such causes. Outages do not count.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -73,9 +75,9 @@ impl TransferObserver for Progress {
     }
 
     fn waits(&self, reason: Option<String>) {
-        self.attempt
-            .iter()
-            .for_each(|imports| imports.report.borrow_mut().error.clone_from(&reason));
+        if let Some(imports) = &self.attempt {
+            imports.report.borrow_mut().error = reason;
+        }
     }
 
     fn copies(&self, report: CopyReport) {
@@ -147,7 +149,8 @@ impl Imports {
             let turn = self.turn.lock().await;
             if is_open() || self.record.borrow().sources.is_empty() {
                 drop(turn);
-                (delays, causes) = (new_delays(), BTreeSet::new());
+                delays = new_delays();
+                causes = BTreeSet::new();
                 let _ = wishes.changed().await;
                 continue;
             }
@@ -209,7 +212,9 @@ impl Imports {
 
     fn enter(&self, phase: ImportPhase) {
         let mut report = self.report.borrow_mut();
-        (report.phase, report.keys, report.is_cut) = (phase, 0, false);
+        report.phase = phase;
+        report.keys = 0;
+        report.is_cut = false;
         self.counting_since.set(None);
     }
 
@@ -229,7 +234,6 @@ impl Imports {
 
 struct Attempt<'a> {
     imports: &'a Rc<Imports>,
-
     following_since: Option<Instant>,
     /// The attempt has deleted the keys of the product.
     has_begun: bool,
@@ -237,7 +241,7 @@ struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    /// What would end the next copy, too.
+    /// The key or the lasting reason that would also end the next copy, if any.
     fn cause(&self, error: &TransferError) -> Option<String> {
         match error {
             TransferError::Unfit { text } if self.has_begun => Some(text.clone()),
@@ -302,7 +306,8 @@ impl Attempt<'_> {
         for ((stored, source), notes) in
             record.sources.iter_mut().zip(&mut given).zip(&origins.notes)
         {
-            (stored.1, source.notes) = (notes.clone(), notes.clone());
+            stored.1.clone_from(notes);
+            source.notes.clone_from(notes);
         }
         self.step(checked, targets.mark()).await?;
         imports.owner.set(KeyOwner::Import);
@@ -355,7 +360,7 @@ impl Attempt<'_> {
         let frozen = imports.freeze_report();
         let may_be_read = !imports.record.borrow().allows_eviction;
         if may_be_read && let Err(error) = set_access(control, ClientAccess::ReadOnly).await {
-            // The observer updates a proxy that has missed it.
+            // The observer updates a proxy that has missed the new access.
             let DashboardError::Unfinished(_) = error else { return Err(error.into()) };
         }
         drop(frozen);
@@ -365,7 +370,7 @@ impl Attempt<'_> {
         self.follow(checked, import, given).await
     }
 
-    /// Returns when the product is open.
+    /// Follows the sources, and executes the tasks of orders. Returns when the product is open.
     async fn follow(
         &self,
         checked: &CheckedLayout<'_>,
@@ -379,8 +384,8 @@ impl Attempt<'_> {
                 import.changed().await;
                 let outage = import.keep_up().await?;
                 let mut report = imports.report.borrow_mut();
-                (report.is_cut, report.error) =
-                    (outage.is_some(), outage.or_else(|| import.deferral()));
+                report.is_cut = outage.is_some();
+                report.error = outage.or_else(|| import.deferral());
                 Ok(report.is_cut)
             };
             let is_cut = self.step(checked, round).await?;
@@ -416,7 +421,7 @@ impl Attempt<'_> {
         }
     }
 
-    /// True if it has opened the product.
+    /// Executes a `verify` or a `finish`. Returns true if the product is open afterwards.
     async fn execute(
         &self,
         checked: &CheckedLayout<'_>,

@@ -1,6 +1,7 @@
 //! Closes the product while `keys load --exclusive` runs, or from `keys close` on, with the access of an import.
 //!
-//! It stays closed if the command dies. Otherwise workers would find a part of the keys, and create the others anew.
+//! The product stays closed if the command dies. Otherwise workers would find a part of the keys, and create
+//! the others anew.
 
 use admin_api::keys::KeyLayout;
 use admin_api::problems::ProblemKind;
@@ -18,7 +19,8 @@ impl Imports {
         self.control.read(Product::activities).contains(&activity)
     }
 
-    /// Returns when no client uses keys any more. `layout` is that of the load's reservation.
+    /// Closes the product, and returns when no client uses keys any more. `layout` is that of the load's
+    /// reservation.
     pub(in crate::operations::keys) async fn close_for_load(
         &self,
         layout: &KeyLayout,
@@ -47,7 +49,8 @@ impl Imports {
         Ok(OrderResult::Done)
     }
 
-    /// ORDER: before the product is closed. A leader that finds it closed without this record would take that for an import.
+    /// ORDER: the load is recorded before the product is closed. A leader that finds the product closed
+    /// without this record would assume an import.
     async fn record_load(&self) -> Result<()> {
         if self.report().is_some() {
             return Err(Refusal::Busy(Activity::Import).into());

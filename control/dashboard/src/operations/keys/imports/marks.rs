@@ -20,11 +20,12 @@ const PERIOD: Duration = Duration::from_millis(500);
 /// What a leader knows about the keys that it would delete (INVARIANT D-16).
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum KeyOwner {
-    /// The store may be older than they are.
+    /// The marks have not been read yet, and the store may be older than the keys.
     #[default]
     Unknown,
+    /// The keys belong to the import.
     Import,
-    /// Some have no mark.
+    /// A group has keys without a mark, so clients may have written them.
     Clients,
 }
 
