@@ -24,7 +24,7 @@ use crate::steps::{Named, ask_tables, proxies, seen, unmoved};
 use crate::work::context;
 use crate::{adoption, options};
 
-/// Moves that wait for the one that runs.
+/// The most moves that may wait for the running one.
 pub const WAITING_MAX: usize = 8;
 
 /// How long the target is searched for stray keys. The search before each batch has no limit.
@@ -33,7 +33,7 @@ const STRAY_SEARCH_TIME: Duration = Duration::from_secs(10);
 /// A transfer of a new move.
 struct Planned {
     transfer: KeyTransfer,
-    /// Its slots that do not migrate yet.
+    /// The slots of the transfer that do not migrate yet.
     unmoved: SlotSet,
     /// No slots migrate in the opposite direction.
     is_free: bool,
@@ -52,8 +52,8 @@ pub(crate) async fn accept(
     if waiting > WAITING_MAX {
         return Err(MoverError::Full(WAITING_MAX));
     }
-    // Other movers see the slots from here on. If two requests arrive at once, at least one of them
-    // sees the other.
+    // Other movers see the slots from here on. If two requests arrive at once, at least one of them sees the
+    // other.
     let reserved = Reserved::take(moves, &request.slots)?;
     let proxies = proxies(moves, &request.proxies);
     let moving = check_movers(moves, &proxies, &request.slots).await?;
@@ -92,7 +92,8 @@ pub(crate) async fn accept(
     let batches = batches(&sources, &planned, request.options.slots_at_once);
     let warning = check_all(moves, planned, &request.options, (&proxies, &reports)).await?;
     request.options.allow_broken_scripts = false;
-    (request.options.allow_scripts, request.options.allow_other_clients) = (false, false);
+    request.options.allow_scripts = false;
+    request.options.allow_other_clients = false;
     let group_there = tables.iter().flatten().find_map(|form| {
         let is_there = form.backend_addr == target.as_str();
         u32::try_from(form.backend_addr_group_id).ok().filter(|group| is_there && *group > 0)
@@ -230,7 +231,8 @@ pub(crate) async fn ask_readiness(
     Ok(reports)
 }
 
-/// One snapshot serves all slots of a source.
+/// Splits the slots of each source into batches. A copy is a single batch, because one snapshot serves all
+/// slots of its source.
 fn batches(
     sources: &[(BackendAddr, u32, SlotSet)],
     planned: &[Planned],

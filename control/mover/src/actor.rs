@@ -262,9 +262,10 @@ impl Handler<PrepareLock> for MoverActor {
 
     fn handle(&mut self, order: PrepareLock, _ctx: &mut Self::Context) -> Self::Result {
         let PrepareLock { order, lock } = order;
-        // Without a record of the lock, the answer depends on the slot table, which may be out of date.
-        // But this proxy has never had a lock that is newer than all of its locks: it may answer that. The
-        // others need the answer to unlock their slots, and this proxy waits for these slots.
+        // Without a record of the lock, the answer depends on the slot table, which may be out of date. But a
+        // lock that is newer than all locks of this proxy was never taken here, and the proxy may answer
+        // that. The other proxies need the answer to unlock their slots, and this proxy waits for these
+        // slots.
         let has_record = self.open_locks.iter().any(|open| open.id == lock.id);
         let is_new =
             order == LockOrder::Expire && self.moves.peers.borrow().is_newer(lock.sequence);

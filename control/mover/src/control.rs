@@ -32,11 +32,11 @@ pub enum ControlError {
 pub struct MoverState {
     /// The proxy saves its slots, so it has them after a crash.
     pub keeps_slots: bool,
-    /// The slots of its moves that have not ended.
+    /// The slots of the proxy's moves that have not ended.
     pub moving: SlotSet,
-    /// The keys of moves that it has adopted from lost proxies.
+    /// The keys of moves that the proxy has adopted from lost proxies.
     pub adopted: Vec<String>,
-    /// The sequence of the newest lock that it has seen.
+    /// The sequence of the newest lock that the proxy has seen.
     pub lock_sequence: u64,
 }
 
@@ -60,18 +60,18 @@ pub trait ProxyControl {
     /// The slot table.
     fn slots(&self) -> Asked<'_, Vec<SlotForm>>;
 
-    /// The state of its mover.
+    /// The state of the proxy's mover.
     fn mover(&self) -> Asked<'_, MoverState>;
 
-    /// What its clients use. Refused by versions that cannot share locks.
+    /// What the proxy's clients use. Refused by versions that cannot share locks.
     fn readiness(&self) -> Asked<'_, ReadinessReport>;
 
-    /// Its placement rules, and the keys that its clients use together.
+    /// The proxy's placement rules, and the keys that its clients use together.
     fn placement(&self) -> Asked<'_, PlacementReport> {
         Box::pin(std::future::ready(Err(ControlError::Refused(NO_RULES.to_owned()))))
     }
 
-    /// Sets its placement rules. Returns when they are in effect and saved.
+    /// Sets the proxy's placement rules. Returns when they are in effect and saved.
     fn set_placement(&self, _rules: RuleSet) -> Asked<'_, ()> {
         Box::pin(std::future::ready(Err(ControlError::Refused(NO_RULES.to_owned()))))
     }

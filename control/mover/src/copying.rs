@@ -34,13 +34,13 @@ const CANCEL_PATIENCE: Duration = Duration::from_secs(3);
 /// How often a copy checks for a cancel that it may have missed.
 const CANCEL_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
-/// Why slots cannot be copied whose keys are on both servers.
+/// The reason for not copying slots whose keys are already on both servers.
 pub(crate) const PARTLY_MOVED: &str = "some of them migrate already";
 
 /// The copy of a batch, between its steps.
 #[derive(Default)]
 pub(crate) enum CopyState {
-    /// There is none, and the target may have a part of an earlier one.
+    /// No copy runs, and the target may have a part of an earlier one.
     #[default]
     Ended,
     /// The target is checked, and has no keys of the slots.
@@ -179,24 +179,28 @@ async fn moved_by_others(work: &Work, proxies: &[Named]) -> Result<SlotSet, AskE
 
 /// Deletes the keys of the slots on the server that does not serve them. A cancelled move gives up if that keeps failing.
 pub(crate) async fn delete(work: &Work) -> Result<Option<MoveEvent>, StepError> {
-    let is_copy = work.phase() == Some(MovePhase::Discarding);
-    let phase = if is_copy { CopyPhase::Discarding } else { CopyPhase::Cleaning };
+    let is_discarding = work.phase() == Some(MovePhase::Discarding);
+    let phase = if is_discarding { CopyPhase::Discarding } else { CopyPhase::Cleaning };
     with_batch(work, |batch| batch.copy = Some(phase.into()));
     let proxies = proxies_of(work);
     if follow_failovers(work, &ask_tables(&proxies).await?).await {
         return Ok(None);
     }
-    let transfer = if is_copy { work.transfer().reversed() } else { work.transfer() };
+    let transfer = if is_discarding { work.transfer().reversed() } else { work.transfer() };
     let server = transfer.request().source.clone();
     let attempt = async || {
         let mut leftovers = Leftovers::connect(transfer.clone()).await?;
         let run_ids = with_batch(work, |batch| batch.run_ids.clone()).unwrap_or_default();
-        let switch =
-            if is_copy { None } else { with_batch(work, |batch| batch.switch.clone()).flatten() };
+        let switch = if is_discarding {
+            None
+        } else {
+            with_batch(work, |batch| batch.switch.clone()).flatten()
+        };
         if let Some(reason) = leftovers.reason_to_keep(&run_ids, switch.as_ref()).await? {
             note_stray_keys(work, &server, &work.slots, &reason);
             with_batch(work, |batch| {
-                batch.kept_keys = if is_copy { None } else { work.run.warning.borrow().clone() };
+                batch.kept_keys =
+                    if is_discarding { None } else { work.run.warning.borrow().clone() };
             });
             return Ok(());
         }

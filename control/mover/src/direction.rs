@@ -46,7 +46,7 @@ const WAIT_PAUSE: Duration = Duration::from_millis(500);
 pub(crate) struct Conflict {
     slots: SlotSet,
     direction: Direction,
-    /// No move works on them: they migrate until an operator finishes them.
+    /// No move works on these slots: they keep migrating until an operator finishes them.
     pub(crate) has_no_move: bool,
 }
 
@@ -67,7 +67,7 @@ impl fmt::Display for Conflict {
     }
 }
 
-/// Finds slots whose migration excludes a new direction. `is_own`: the slots of the new direction.
+/// Finds slots whose migration excludes a new direction. `is_own` is true for the slots of the new direction.
 pub(crate) fn conflict(
     key_space: KeySpace,
     tables: &[Vec<SlotForm>],
@@ -336,7 +336,8 @@ fn add_incomplete(record: &mut MoveRecord, index: usize) {
         other.phase = MovePhase::Dropped;
     }
     if let Some(batch) = record.batches.get_mut(index) {
-        (batch.slots, batch.keeps_target) = (slots, keeps_target);
+        batch.slots = slots;
+        batch.keeps_target = keeps_target;
     }
 }
 

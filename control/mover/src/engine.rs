@@ -256,7 +256,8 @@ pub(crate) fn note_error(moves: &Moves, run: &Run, index: usize, error: &str) {
 /// Applies an event and saves the new phase.
 async fn transition(moves: &Rc<Moves>, run: &Rc<Run>, index: usize, event: MoveEvent) {
     match note_event(moves, run, index, event) {
-        // The slots are locked. The phase before this one leads here again after a crash.
+        // The slots are locked. This phase need not be saved: after a crash, the previous phase leads to it
+        // again.
         Some(MovePhase::Releasing) | None => {}
         Some(MovePhase::Migrating) => {
             let saved = timeout(LOCKED_SAVE_TIMEOUT, moves.save()).await;

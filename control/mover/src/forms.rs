@@ -44,9 +44,9 @@ pub(crate) enum SlotError {
 /// Where the keys of a slot are, according to all proxies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// On this server of this group. Some may be on the target already.
+    /// The keys are on this server of this group. Some may be on the target already.
     Source(BackendAddr, u32),
-    /// On the target, all of them.
+    /// All keys are on the target.
     Target,
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct Saved {
     pub(crate) records: Vec<MoveRecord>,
     /// Admin addresses of proxies that an operator has declared lost.
     pub(crate) forgotten: Vec<String>,
-    /// The other proxies of a change of the placement rules that this one has not completed.
+    /// The other proxies of a change of the placement rules that this proxy has not completed.
     pub(crate) rule_change: Option<Vec<String>>,
 }
 

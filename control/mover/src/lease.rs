@@ -51,7 +51,7 @@ pub(crate) struct Leases {
 
 /// An open lock.
 struct Watched {
-    /// When its lease expires.
+    /// When the lease of the lock expires.
     end: Instant,
     /// Participants that an operator has declared lost.
     lost: Vec<String>,
@@ -63,7 +63,7 @@ impl Leases {
         Rc::new(Self { fleet, locks_max, log, watched: RefCell::default() })
     }
 
-    /// Starts the lease of a lock. False if there are too many.
+    /// Starts the lease of a lock. Returns false if too many locks are open.
     pub(crate) fn watch(self: &Rc<Self>, lock: LockForm) -> bool {
         let mut watched = self.watched.borrow_mut();
         if watched.len() >= self.locks_max && !watched.contains_key(&lock.id) {

@@ -48,7 +48,7 @@ pub(crate) async fn lock(work: &Work) -> Result<MoveEvent, StepError> {
     if !with_batch(work, |batch| batch.is_lock_owner).unwrap_or_default() {
         return Ok(MoveEvent::NotAllAgreed);
     }
-    // Before the lock, so that no client waits for an unreachable server or a full disk.
+    // These two steps come before the lock, so that no client waits for an unreachable server or a full disk.
     fence(work).await?;
     work.moves.reserve_space().await?;
     take_ownership(work);
@@ -68,7 +68,7 @@ pub(crate) async fn lock(work: &Work) -> Result<MoveEvent, StepError> {
 
 /// Unlocks the slots on all proxies: they migrate.
 pub(crate) async fn unlock(work: &Work) -> Result<MoveEvent, StepError> {
-    // Again: the proxies have sent requests to the old source until they were locked.
+    // The fence is repeated, because the proxies have sent requests to the old source until they were locked.
     fence(work).await?;
     let shared = SharedLock::of(work)?;
     // INVARIANT K-2.
@@ -114,7 +114,7 @@ async fn fence(work: &Work) -> Result<(), StepError> {
     Ok(())
 }
 
-/// Renews the lease at all proxies until it is aborted.
+/// Renews the lease at all proxies until the task is aborted.
 async fn renew(proxies: Vec<Named>, id: String) {
     let mut renewals = JoinSet::new();
     loop {

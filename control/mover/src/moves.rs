@@ -34,7 +34,7 @@ const CONTROL_TIMEOUT: Duration = Duration::from_secs(20);
 /// How much the journal may grow while slots are locked: counts, and errors of every batch.
 const GROWTH_BYTES_MAX: usize = 64 << 10;
 
-/// Proxies that an operator has declared lost. The oldest are dropped.
+/// How many proxies are remembered as lost by declaration of an operator. The oldest are dropped.
 const FORGOTTEN_MAX: usize = 64;
 
 /// Rates are averages over this time.
@@ -75,7 +75,7 @@ pub(crate) struct Moves {
     next_id: Cell<u64>,
     /// The moves, in the order of their ids.
     runs: RefCell<Vec<Rc<Run>>>,
-    /// Held during a write. Each write saves the state at its beginning.
+    /// Held during a write. Each write saves the state as it is when the write begins.
     saving: Arc<Mutex<()>>,
     pub(crate) totals: Totals,
     /// The proxy stops: no new step begins.
@@ -89,14 +89,15 @@ pub(crate) struct Moves {
     pub(crate) peers: RefCell<Peers>,
     /// Proxies that an operator has declared lost, until they take part in a lock again.
     forgotten: RefCell<Vec<String>>,
-    /// See [`Saved::rule_change`].
+    /// The other proxies of a change of the placement rules that this proxy has not completed. It is saved as
+    /// [`Saved::rule_change`].
     pub(crate) rule_change: RefCell<Option<Vec<String>>>,
     /// The slot table is up to date: moves may run.
     is_ready: Cell<bool>,
     became_ready: Notify,
 }
 
-/// The slots of a request that is being checked, until this is dropped.
+/// Reserves the slots of a request that is being checked, until it is dropped.
 pub(crate) struct Reserved {
     moves: Rc<Moves>,
     slots: SlotSet,
@@ -133,7 +134,7 @@ pub(crate) struct Run {
     pub(crate) limits: Rc<TransferLimits>,
     /// The notes of the transfers, shared by all batches.
     pub(crate) notes: Rc<TransferNotes>,
-    /// What the checks of its request have found.
+    /// What the checks of the move's request have found.
     pub(crate) warning: RefCell<Option<String>>,
     /// Held while an operator's change is saved.
     controlling: Mutex<()>,
@@ -391,7 +392,7 @@ impl Run {
         record
     }
 
-    /// Whether it runs and does not wait for others.
+    /// Whether the move runs and does not wait for other moves.
     pub(crate) fn is_working(&self) -> bool {
         self.is_running.get() && !self.record.borrow().is_waiting()
     }

@@ -6,9 +6,9 @@
 /// The proxies that have shared a slot lock with this one, and the sequence of the newest lock.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Peers {
-    /// The admin address by which they reach this proxy.
+    /// The admin address by which the other proxies reach this proxy.
     pub(crate) own_addr: String,
-    /// Their admin addresses.
+    /// The admin addresses of the other proxies.
     pub(crate) addrs: Vec<String>,
     sequence: u64,
 }
@@ -39,7 +39,8 @@ impl Peers {
         self.sequence = self.sequence.max(seen);
     }
 
-    /// Whether a lock is newer than all locks that this proxy has had. Unknown for its first lock.
+    /// Whether a lock is newer than all locks that this proxy has had. False if it has had none, because the
+    /// answer is unknown then.
     pub(crate) fn is_newer(&self, sequence: u64) -> bool {
         self.sequence > 0 && sequence > self.sequence
     }

@@ -1,7 +1,8 @@
 //! Changes the placement rules of proxies without a dashboard, and suggests rules for them.
 //!
-//! A change reserves all slots like a move, so that neither begins during the other. Its state is in the rules of the proxies. The
-//! journal only has their addresses, so that this proxy can continue after an error or a crash.
+//! A change reserves all slots like a move, so that neither begins during the other. Its state is in the
+//! rules of the proxies. The journal only has the addresses of these proxies, so that this proxy can continue
+//! after an error or a crash.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -199,12 +200,12 @@ impl<'f> RuleFleet<'f> {
         Ok(rules)
     }
 
-    /// Plans a change, and makes it if it `is_meant`.
+    /// Plans a change, and also executes it if `must_apply` is set.
     async fn edit(
         &self,
         old: &[PlacementRule],
         request: &PlacementRequest,
-        is_meant: bool,
+        must_apply: bool,
     ) -> Result<RuleChangePlan, String> {
         // An interrupted change may have removed a rule already, or never have added it.
         let known = self.reports.iter().flat_map(|(report, _)| {
@@ -223,7 +224,7 @@ impl<'f> RuleFleet<'f> {
             replicas: &|_, _| transfer::AwaitedReplicas::default(),
         };
         let plan = change.plan(&self.reports).await?;
-        if is_meant {
+        if must_apply {
             if !request.is_confirmed {
                 confirm(plan.risk.as_ref())?;
             }
@@ -235,6 +236,7 @@ impl<'f> RuleFleet<'f> {
     }
 }
 
+/// Turns a risk into an error that asks for a confirmation.
 fn confirm(risk: Option<&String>) -> Result<(), String> {
     match risk {
         Some(risk) => Err(format!("{risk}. To accept this, repeat the command with --yes")),
@@ -242,8 +244,8 @@ fn confirm(risk: Option<&String>) -> Result<(), String> {
     }
 }
 
-/// The rules that all proxies can get without a search. One without pending rules has not begun the last change, or has
-/// completed it.
+/// The rules that all proxies can get without a search. A proxy without pending rules has not begun the last
+/// change, or has completed it.
 fn settled(sets: &[RuleSet]) -> Option<&[PlacementRule]> {
     let rules = &sets.iter().find(|set| set.next.is_none()).or(sets.first())?.rules;
     sets.iter().all(|set| set.rules == *rules || set.next.as_ref() == Some(rules)).then_some(rules)

@@ -57,7 +57,7 @@ pub(crate) async fn recheck(moves: &Rc<Moves>, slots: Vec<SlotForm>) {
     }
 }
 
-/// Splits the slots of a batch by their new phase. At least one part.
+/// Splits the slots of a batch by their new phase. Returns at least one part.
 fn phases(
     record: &MoveRecord,
     batch: &Batch,
@@ -67,25 +67,25 @@ fn phases(
         return vec![(batch.phase, batch.slots.clone())];
     }
     let (source, target) = record.servers(batch);
-    let again = if batch.is_cancelled && !batch.is_rolling_back {
+    let fallback = if batch.is_cancelled && !batch.is_rolling_back {
         MovePhase::Dropped
     } else {
         MovePhase::Pending
     };
     let phase_of = |slot: SlotId| {
-        let Some(form) = slots.get(&slot.number()) else { return again };
+        let Some(form) = slots.get(&slot.number()) else { return fallback };
         let is_on_target = form.backend_addr == target.as_str();
         match batch.phase {
             // Both deletions keep the slots that a proxy serves from their server.
             MovePhase::Migrating if batch.is_copy && is_on_target => MovePhase::Cleaning,
             MovePhase::Cleaning => MovePhase::Cleaning,
             _ if batch.is_copy => MovePhase::Discarding,
-            MovePhase::Preparing | MovePhase::Releasing => again,
+            MovePhase::Preparing | MovePhase::Releasing => fallback,
             _ if is_on_target && form.migrate_from == source.as_str() => MovePhase::Moving,
             MovePhase::Finishing if is_on_target && form.migrate_from.is_empty() => {
                 MovePhase::Finishing
             }
-            _ => again,
+            _ => fallback,
         }
     };
     let mut parts: Vec<(MovePhase, Vec<SlotId>)> = Vec::new();
@@ -97,7 +97,7 @@ fn phases(
         }
     }
     if parts.is_empty() {
-        parts.push((again, Vec::new()));
+        parts.push((fallback, Vec::new()));
     }
     parts.into_iter().map(|(phase, slots)| (phase, SlotSet::of(slots))).collect()
 }

@@ -79,25 +79,25 @@ pub(crate) struct Batch {
     #[serde(rename = "is_turned")]
     pub(crate) is_rolling_back: bool,
     pub(crate) is_cancelled: bool,
-    /// Its rollback was impossible, so it migrates to the target again.
+    /// The rollback was impossible, so the batch migrates to the target again.
     #[serde(default)]
     pub(crate) is_turned_again: bool,
-    /// Its slots are copied.
+    /// The slots are copied, instead of moving their keys one by one.
     #[serde(default)]
     pub(crate) is_copy: bool,
-    /// The keys and bytes of its copy. They no longer count when the copy is deleted.
+    /// The keys and bytes of the batch's copy. They no longer count when the copy is deleted.
     #[serde(default)]
     pub(crate) copied: (u64, u64),
-    /// The processes of its servers when the copy began.
+    /// The run ids of the batch's servers when the copy began.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) run_ids: transfer::RunIds,
-    /// Where its last switch is in the history of the target.
+    /// Where the batch's last switch is in the history of the target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) switch: Option<transfer::SwitchMark>,
     /// The warning if the source has kept its keys after the switch, because the target may have lost them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) kept_keys: Option<String>,
-    /// The state of its copy. Not saved.
+    /// The state of the batch's copy. Not saved.
     #[serde(skip)]
     pub(crate) copy: Option<CopyReport>,
     /// How requests move their keys, as a number of the slot forms.
@@ -114,13 +114,13 @@ pub(crate) struct Batch {
     /// `routing::slot_lock`). Not saved.
     #[serde(skip)]
     pub(crate) is_lock_owner: bool,
-    /// Why it is stalled. Not saved.
+    /// Why the batch is stalled. Not saved.
     #[serde(skip)]
     pub(crate) error: Option<String>,
-    /// What it waits for, or why it does not roll back (`direction.rs`). Not saved.
+    /// What the batch waits for, or why it does not roll back (`direction.rs`). Not saved.
     #[serde(skip)]
     pub(crate) waits_for: Option<String>,
-    /// The move is cancelled, but this batch cannot roll back now: it is finished.
+    /// The move is cancelled, but this batch cannot roll back now: it is finished on the target.
     #[serde(skip)]
     pub(crate) must_finish: bool,
 }
@@ -169,19 +169,13 @@ pub(crate) struct Difference {
     pub(crate) slot: u16,
     pub(crate) database: u32,
     pub(crate) key: String,
-    /// The target does not have it.
+    /// The target does not have the key.
     pub(crate) is_missing: bool,
 }
 
 impl Batch {
     pub(crate) fn new(slots: SlotSet, source: BackendAddr, source_group: u32) -> Self {
         let BatchMove { phase, is_rolling_back, is_cancelled, is_copy } = BatchMove::default();
-        let forward_method = 0;
-        let keeps_target = false;
-        let before = BTreeMap::new();
-        let error = None;
-        let waits_for = None;
-        let must_finish = false;
         Self {
             slots,
             source,
@@ -196,37 +190,38 @@ impl Batch {
             switch: None,
             kept_keys: None,
             copy: None,
-            forward_method,
-            keeps_target,
-            before,
+            forward_method: 0,
+            keeps_target: false,
+            before: BTreeMap::new(),
             attempt: 0,
             is_lock_owner: false,
-            error,
-            waits_for,
-            must_finish,
+            error: None,
+            waits_for: None,
+            must_finish: false,
         }
     }
 
-    /// Its position in the state machine.
+    /// The batch's position in the state machine.
     pub(crate) fn position(&self) -> BatchMove {
         let Self { phase, is_rolling_back, is_cancelled, is_copy, .. } = *self;
         BatchMove { phase, is_rolling_back, is_cancelled, is_copy }
     }
 
-    /// Whether a cancelled move can roll it back. With `codis-async` it cannot: a failed move
-    /// leaves a copy at the target while the source continues to write to the key, so a rollback
-    /// could restore old values.
+    /// Whether a cancelled move can roll this batch back. With `codis-async` that is impossible: a failed
+    /// move leaves a copy at the target while the source continues to write to the key, so a rollback could
+    /// restore old values.
     pub(crate) fn can_be_rolled_back(&self) -> bool {
         let may_turn = self.forward_method == 0 || !self.has_migrating_keys();
         may_turn && !self.is_cancelled && !self.must_finish && !self.is_turned_again
     }
 
-    /// Whether its slots have migrated in the opposite direction before. Both servers have keys from its first phase on.
+    /// Whether the batch's slots have migrated in the opposite direction before. Both servers have keys from
+    /// its first phase on.
     pub(crate) fn has_turned(&self) -> bool {
         self.is_rolling_back || self.is_turned_again
     }
 
-    /// Whether its keys may be on both servers.
+    /// Whether the batch's keys may be on both servers.
     pub(crate) fn has_migrating_keys(&self) -> bool {
         matches!(self.phase, MovePhase::Migrating | MovePhase::Moving | MovePhase::Verifying)
     }
@@ -234,12 +229,15 @@ impl Batch {
     pub(crate) fn set_position(&mut self, position: BatchMove) {
         let BatchMove { phase, is_rolling_back, is_cancelled, is_copy } = position;
         if self.is_rolling_back && !is_rolling_back {
-            (self.is_turned_again, self.keeps_target) = (true, false);
+            self.is_turned_again = true;
+            self.keeps_target = false;
         }
         self.attempt += u64::from(phase == MovePhase::Preparing);
         self.is_lock_owner = matches!(phase, MovePhase::Preparing | MovePhase::Migrating);
-        (self.phase, self.is_rolling_back, self.is_cancelled, self.is_copy) =
-            (phase, is_rolling_back, is_cancelled, is_copy);
+        self.phase = phase;
+        self.is_rolling_back = is_rolling_back;
+        self.is_cancelled = is_cancelled;
+        self.is_copy = is_copy;
         if phase.is_final() || matches!(phase, MovePhase::Pending | MovePhase::Discarding) {
             self.copy = None;
         }
@@ -247,7 +245,7 @@ impl Batch {
             self.waits_for = None;
         }
         if phase.is_final() {
-            // No longer needed.
+            // A batch that has ended does not need its earlier slots and its errors.
             self.before.clear();
             self.error = None;
             self.waits_for = None;
@@ -270,7 +268,7 @@ impl MoveRecord {
         SlotSet::of(slots.filter(|slot| !dropped.contains(*slot)).collect())
     }
 
-    /// Whether it continues the move with this key.
+    /// Whether this move continues the lost move with this key.
     pub(crate) fn adopts(&self, key: &str) -> bool {
         self.request.adopts.as_ref().is_some_and(|adopted| adopted.key == key)
     }
@@ -307,34 +305,43 @@ impl MoveRecord {
         self.request.options.allow_eviction |= control == MoveControl::AllowEviction;
     }
 
-    /// Ends the move. An adopted one may have open batches.
+    /// Ends the move. An adopted move may have open batches.
     pub(crate) fn end(&mut self, now: u64) {
         self.ended_at = Some(now);
         for batch in &mut self.batches {
-            (batch.error, batch.waits_for) = (None, None);
+            batch.error = None;
+            batch.waits_for = None;
         }
     }
 
     /// The state, one of [`admin_api::moves::MOVE_STATES`].
     pub(crate) fn state(&self, is_running: bool) -> &'static str {
         let has = |phase| self.batches.iter().any(|batch| batch.phase == phase);
-        let has_ended = self.ended_at.is_some();
-        match () {
-            () if has_ended && self.is_adopted => "adopted",
-            () if has_ended && has(MovePhase::Incomplete) => "incomplete",
-            () if has_ended && self.is_cancelled => "cancelled",
-            // A newer move has migrated slots to another server.
-            () if has_ended && has(MovePhase::Dropped) => "incomplete",
-            () if has_ended && self.batches.iter().any(|batch| batch.kept_keys.is_some()) => {
+        if self.ended_at.is_some() {
+            let has_kept_keys = self.batches.iter().any(|batch| batch.kept_keys.is_some());
+            if self.is_adopted {
+                "adopted"
+            } else if has(MovePhase::Incomplete) {
                 "incomplete"
+            } else if self.is_cancelled {
+                "cancelled"
+            } else if has(MovePhase::Dropped) || has_kept_keys {
+                // A batch is dropped if a newer move has migrated its slots to another server.
+                "incomplete"
+            } else {
+                "done"
             }
-            () if has_ended => "done",
-            // Checked first, because a cancelled move may be paused while it rolls back.
-            () if self.is_paused => "paused",
-            () if self.is_cancelled => "cancelling",
-            () if is_running && self.is_waiting() => "waiting",
-            () if is_running => "running",
-            () => "queued",
+        } else if self.is_paused {
+            // Checked before the cancellation, because a cancelled move may be paused while it rolls back.
+            "paused"
+        } else if self.is_cancelled {
+            "cancelling"
+        } else if !is_running {
+            "queued"
+        } else if self.is_waiting() {
+            "waiting"
+        } else {
+            "running"
         }
     }
 

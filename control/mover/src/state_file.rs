@@ -89,7 +89,7 @@ impl StateDir {
     /// Opens and locks a directory. Creates it if it does not exist.
     ///
     /// # Errors
-    /// It cannot be used, or another proxy uses it.
+    /// The directory cannot be used, or another proxy uses it.
     pub fn open(path: &Path) -> Result<Self, StateError> {
         let io = |action| move |error| StateError::Io { action, path: path.to_owned(), error };
         fs::create_dir_all(path).map_err(io("make"))?;
@@ -177,7 +177,7 @@ pub fn reserve(path: &Path, bytes: usize) -> Result<(), StateError> {
     if missing == 0 {
         return Ok(());
     }
-    // Written bytes: a longer file without them would be a hole, which reserves nothing.
+    // The bytes are really written: a file that is only extended has a hole, which reserves nothing.
     let written = file.seek(SeekFrom::End(0)).and_then(|_| file.write_all(&vec![b' '; missing]));
     written.and_then(|()| file.sync_all()).map_err(io)
 }
@@ -207,7 +207,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
 /// Reads a file. `None`: it does not exist.
 ///
 /// # Errors
-/// It exists and cannot be read.
+/// The file exists and cannot be read.
 pub fn read(path: &Path) -> Result<Option<Vec<u8>>, StateError> {
     let io = |error| StateError::Io { action: "read", path: path.to_owned(), error };
     #[cfg(feature = "sim")]

@@ -58,7 +58,7 @@ pub(crate) async fn take(
             if event == MoveEvent::CopyBegun {
                 *copy = CopyState::Prepared;
             }
-            // That took time. A second check avoids a lock that would be refused.
+            // `begin` took time. A second check avoids a lock that would be refused.
             Ok(direction::is_free(&work).await?.then_some(event))
         }
         MoveStep::Copy => Ok(copying::catch_up(&work, copy).await),
@@ -132,7 +132,7 @@ async fn begin(work: &Work) -> Result<Option<MoveEvent>, StepError> {
         .zip(tables)
         .map(|((name, _), table)| (name.clone(), table.into_iter().filter(is_wanted).collect()));
     let before: BTreeMap<_, Vec<SlotForm>> = before.collect();
-    let keeps_target = target_counts(work, &before).await? && method == Method::Migrate;
+    let keeps_target = is_target_current(work, &before).await? && method == Method::Migrate;
     work.transfer().with_new_target(is_new).copy_functions(method).await?;
     with_batch(work, |batch| {
         batch.before = before;
@@ -175,7 +175,7 @@ fn end_changed_slots(
 
 /// Whether the target has no keys of the slots, except those that have migrated there. Its copy of
 /// a key is then never older than the source's.
-async fn target_counts(
+async fn is_target_current(
     work: &Work,
     before: &BTreeMap<String, Vec<SlotForm>>,
 ) -> Result<bool, StepError> {
@@ -185,7 +185,7 @@ async fn target_counts(
     Ok(has_no_keys && migrating.all(|form| form.migrate_keeps_target))
 }
 
-/// The slots that no proxy serves from the target. The target may have keys of the others.
+/// The slots that no proxy serves from the target. The target may have keys of the other slots.
 pub(crate) fn unmoved<'f>(
     slots: &SlotSet,
     target: &BackendAddr,

@@ -110,7 +110,11 @@ struct BatchObserver {
 impl BatchObserver {
     fn change_copy(&self, change: impl FnOnce(&mut Batch)) {
         let mut record = self.run.record.borrow_mut();
-        record.batches.get_mut(self.index).filter(|batch| batch.is_copy).map(change);
+        if let Some(batch) = record.batches.get_mut(self.index)
+            && batch.is_copy
+        {
+            change(batch);
+        }
     }
 }
 
