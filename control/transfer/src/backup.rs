@@ -6,19 +6,19 @@
 //!                                   └─ staging name ─► its changes ─► its deadlines ─► RENAME ─┘
 //! ```
 //!
-//! | file          | content                                                        |
-//! |---------------|----------------------------------------------------------------|
-//! | `manifest.rs` | the description of a backup; `needs.rs`: what a product needs  |
-//! | `save.rs`     | writes the files; `size.rs`: how large they will be            |
-//! | `partial_file.rs` | a file until it is complete                                |
-//! | `files.rs`    | reads them, with positions in errors                           |
-//! | `changed.rs`  | the keys and the functions that the changes of a group concern |
-//! | `tested.rs`   | the forms of changes that are known to be repeated exactly     |
-//! | `check.rs`    | checks files without a server; `remarks.rs`: what is left out  |
-//! | `survey.rs`     | checks files and groups before a load writes                   |
-//! | `load.rs`     | the steps of a load                                            |
-//! | `scratch.rs`  | proves a restore on an empty server; `digests.rs`: compares    |
-//! | `writer.rs`   | its requests, and their replies                                |
+//! | file              | content                                                              |
+//! |-------------------|----------------------------------------------------------------------|
+//! | `manifest.rs`     | the description of a backup; `needs.rs`: what a product needs        |
+//! | `save.rs`         | writes the files; `size.rs`: how large they will be                  |
+//! | `partial_file.rs` | a file that is still being written                                   |
+//! | `files.rs`        | reads the files, with positions in errors                            |
+//! | `changed.rs`      | the keys and the functions that the changes of a group concern       |
+//! | `tested.rs`       | the forms of changes that are known to be repeated exactly           |
+//! | `check.rs`        | checks files without a server; `remarks.rs`: what is left out        |
+//! | `survey.rs`       | checks files and groups before a load writes                         |
+//! | `load.rs`         | the steps of a load                                                  |
+//! | `scratch.rs`      | proves a restore on an empty server; `digests.rs`: hashes of values  |
+//! | `writer.rs`       | the requests of a load, and their replies                            |
 
 mod changed;
 mod check;

@@ -31,7 +31,7 @@
 //!
 //! To cancel a copy, drop it. After an error it cannot continue. In both cases the targets have leftovers.
 //!
-//! Bounds: [`HOLD_MAX`] for the time in which clients wait. Each file states those of its memory.
+//! Bounds: [`HOLD_MAX`] for the time in which clients wait. Each file states its own bounds on memory.
 
 pub(crate) mod attempts;
 mod change_buffer;
@@ -85,7 +85,8 @@ const HOLD_MAX: Duration = Duration::from_secs(1);
 /// A copy has caught up if it needs at most this time for all changes so far.
 const QUICK_ROUND: Duration = Duration::from_millis(20);
 
-/// Or if it needs at most this time several times in a row: the servers may be far away.
+/// A copy has also caught up after [`STEADY_ROUNDS`] rounds in a row of at most this time. With distant
+/// servers, no round may be quick.
 const STEADY_ROUND: Duration = Duration::from_millis(200);
 const STEADY_ROUNDS: u32 = 5;
 
@@ -95,7 +96,7 @@ const LONG_ROUND: Duration = Duration::from_secs(2);
 const TOO_FAST: &str = "the source changes faster than the target accepts the changes, so the \
     slots cannot switch: move fewer slots at once, or wait for less load";
 
-/// After so many rounds or holds without success, the status has this reason, too.
+/// After this many slow rounds or failed holds, the status also shows [`TOO_FAST`] as the reason.
 const SLOW_ROUNDS_MAX: u32 = 50;
 const SLOW_HOLDS_MAX: u32 = 3;
 
@@ -118,7 +119,7 @@ pub(crate) type KeyId = (u32, Vec<u8>);
 /// Copies slots from one source to its targets, while the source still serves them.
 pub struct SlotCopy {
     follower: Follower,
-    /// Afterwards, a hold needs a new proof.
+    /// When the last comparison of all names stops being valid. A later hold needs a new one.
     proven_until: Option<Instant>,
     hold_delays: Backoff,
     has_held: bool,
@@ -158,7 +159,8 @@ impl SlotCopy {
         })
     }
 
-    /// The mark of each target, for the deletion on the source. It is complete when [`Self::settle`] has succeeded.
+    /// The switch mark of each target, which the deletion on the source needs. The marks are complete when
+    /// [`Self::settle`] has succeeded.
     pub fn switch_marks(&self) -> impl Iterator<Item = &SwitchMark> {
         self.follower.replay.targets.iter().map(|target| &target.switch)
     }
@@ -236,7 +238,7 @@ impl SlotCopy {
 
     /// Completes the copy while all proxies have locked the slots. With a proof for each target, the slots may switch.
     ///
-    /// In every other case it has awaited `unlock`, after [`HOLD_MAX`] at the latest.
+    /// Unless it returns the proofs, this function has awaited `unlock`, after [`HOLD_MAX`] at the latest.
     ///
     /// # Errors
     /// A server has failed, or a key differs.
@@ -275,7 +277,8 @@ impl SlotCopy {
         self.check_replica().map(|()| None)
     }
 
-    /// A replica that follows the source through a proxy receives nothing while that proxy has locked slots.
+    /// Fails if the replica that feeds the copy has been silent in too many holds. A replica that follows the
+    /// source through a proxy receives nothing while that proxy has locked slots.
     fn check_replica(&self) -> Result<(), TransferError> {
         let Some(replica) = &self.follower.feed.replica else { return Ok(()) };
         if self.silent_holds < SILENT_HOLDS_MAX {
@@ -289,7 +292,8 @@ impl SlotCopy {
         )))
     }
 
-    /// INVARIANT M-2.
+    /// Applies the last changes, and waits until the replicas of the targets confirm them (INVARIANT M-2). A
+    /// switch before that could lose acknowledged writes. Returns `None` if the time of the hold runs out.
     async fn complete(&mut self) -> Result<Option<Vec<Replicated>>, TransferError> {
         #[cfg(feature = "sim")]
         if crate::sim::has_defect(crate::sim::CopyDefect::SwitchWithoutMarker) {
@@ -323,6 +327,7 @@ impl SlotCopy {
         Ok(Some(proofs))
     }
 
+    /// Tells the observers why the copy waits, or that it does not.
     fn waits(&self, reason: Option<&str>) {
         let reason = reason.or((self.failed_holds >= SLOW_HOLDS_MAX).then_some(TOO_FAST));
         self.follower
@@ -333,7 +338,7 @@ impl SlotCopy {
     }
 }
 
-/// The error for a reply that the server should not have sent.
+/// Returns a reply of a pipeline. Fails if the reply is missing, or is an error.
 pub(crate) fn check_reply<'v>(
     conn: &ServerConn,
     command: &str,

@@ -49,7 +49,7 @@ pub(super) fn check_replayable(
     }
 }
 
-/// For targets with the commands of this version.
+/// The context for rewriting changes into forms that a target of this Redis version accepts.
 pub(super) fn forms(version: (u32, u32)) -> FormContext<'static> {
     FormContext {
         version,
@@ -62,7 +62,8 @@ pub(super) fn forms(version: (u32, u32)) -> FormContext<'static> {
 pub(super) struct Libraries(pub(super) BTreeMap<Vec<u8>, Vec<u8>>);
 
 impl Libraries {
-    /// Its first line is such as `#!lua name=NAME`.
+    /// Adds a library under the name in the first line of its code, such as `#!lua name=NAME`. Skips the mark
+    /// of an import.
     pub(super) fn add(&mut self, code: &[u8]) {
         let line = code.split(|byte| *byte == b'\n').next().unwrap_or_default();
         let name = line.split(u8::is_ascii_whitespace).find_map(|word| {
@@ -79,11 +80,12 @@ impl Libraries {
     /// Repeats a `FUNCTION` request.
     pub(super) fn change(&mut self, args: &Args<'_>) {
         let last = args.iter().last().unwrap_or_default();
-        match () {
-            () if args.is_word(1, "load") => self.add(last),
-            () if args.is_word(1, "delete") => drop(self.0.remove(last)),
-            () if args.is_word(1, "flush") => self.0.clear(),
-            () => {}
+        if args.is_word(1, "load") {
+            self.add(last);
+        } else if args.is_word(1, "delete") {
+            self.0.remove(last);
+        } else if args.is_word(1, "flush") {
+            self.0.clear();
         }
     }
 }
@@ -104,9 +106,10 @@ pub(super) struct Stage {
 pub(super) struct ChangedKeys {
     /// The number of each name, and its databases.
     names: BTreeMap<Vec<u8>, (usize, Vec<u32>)>,
-    /// For each number, another one of its family. That of the family has itself.
+    /// A union-find forest: for each number, another number of its family. The number that stands for a
+    /// family is its own parent.
     parents: Vec<usize>,
-    /// For each number of a family with a wanted key.
+    /// The target of each family that has a wanted key, by the number that stands for the family.
     targets: BTreeMap<usize, usize>,
 }
 
@@ -121,7 +124,9 @@ impl ChangedKeys {
                 databases.push(database);
             }
             let number = *number;
-            self.parents.extend((number == next).then_some(number));
+            if number == next {
+                self.parents.push(number);
+            }
             let family = self.family(number);
             if let Some(parent) = self.parents.get_mut(family) {
                 *parent = *first.get_or_insert(family);
@@ -129,11 +134,12 @@ impl ChangedKeys {
         }
     }
 
+    /// The number that stands for the family of `number`.
     fn family(&mut self, mut number: usize) -> usize {
         while let Some(&parent) = self.parents.get(number)
             && parent != number
         {
-            // This keeps the chains short.
+            // Skipping the parent keeps the chains short.
             let above = self.parents.get(parent).copied().unwrap_or(parent);
             if let Some(link) = self.parents.get_mut(number) {
                 *link = above;
@@ -152,7 +158,7 @@ impl ChangedKeys {
         }
     }
 
-    /// `None`: the key has no changes, or its family has no wanted key.
+    /// Where a changed key is written. `None` if the key has no changes, or if its family has no wanted key.
     pub(super) fn stage_of(&self, database: u32, name: &[u8]) -> Option<Stage> {
         let (number, _) = self.names.get(name).filter(|(_, all)| all.contains(&database))?;
         let family = *self.parents.get(*number)?;

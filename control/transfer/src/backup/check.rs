@@ -11,7 +11,7 @@ use crate::error::{NamedKeys, TransferError, named};
 #[derive(Default)]
 pub(super) struct KeyCounter<'a> {
     pub(super) keys: u64,
-    /// With it, stray keys are found.
+    /// The part that is being read. If it is set, its stray keys are collected in `strays`.
     part: Option<&'a Part>,
     strays: NamedKeys,
 }
@@ -44,7 +44,7 @@ impl KeyFiles {
             let mut file = SnapshotFile::open(part)?;
             counter.part = Some(part);
             while file.read(&mut counter)? {
-                // Signals get their turn.
+                // Lets the task that handles signals run.
                 tokio::task::yield_now().await;
             }
             file.remark(&mut remarks);
@@ -56,7 +56,8 @@ impl KeyFiles {
         Ok((counter.keys, remarks))
     }
 
-    /// A backup of 0.3.0 does not tell whether they are leftovers of a move.
+    /// Adds a remark about keys that were on a group without their slot. It is only a warning for a backup of
+    /// 0.3.0, which does not record whether such keys are leftovers of a move.
     pub(super) fn remark_on_strays(&self, strays: &NamedKeys, remarks: &mut Remarks) {
         if strays.count > 0 {
             let is_known = self.manifest.as_ref().is_some_and(|manifest| manifest.facts.is_some());
@@ -68,7 +69,9 @@ impl KeyFiles {
         }
     }
 
-    /// Reads the recorded changes. Those of 0.3.0 were not checked when they were saved, and most of them load exactly.
+    /// Reads the recorded changes, and returns a remark if some have untested forms. That is only a warning
+    /// for a backup of 0.3.0: its changes were not checked when they were saved, and most of them load
+    /// exactly.
     pub(super) fn remarks_on_changes(&self) -> Result<Remarks, TransferError> {
         let mut untested = NamedKeys::default();
         let mut remarks = Remarks::default();

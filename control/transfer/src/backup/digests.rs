@@ -14,7 +14,8 @@ use crate::shared::compare::score_bits;
 pub(super) struct DigestRules {
     /// The format of the server.
     pub(super) format: RdbFormat,
-    /// The groups of streams count. Each format stores them in another way, so that needs files in the format of the server.
+    /// Whether the consumer groups of streams are compared. Each format stores them differently, so this
+    /// needs files in the format of the server.
     pub(super) has_groups: bool,
     /// Keys and fields that expire before this time are left out, because only one side may still have them.
     pub(super) horizon_ms: u64,
@@ -33,9 +34,9 @@ pub(super) struct KeyDigests<'a> {
 /// The state of the current value.
 #[derive(Default)]
 pub(super) struct ValueDigest {
-    /// For parts whose order counts.
+    /// The hash of the parts whose order matters, such as the items of a list.
     ordered: DefaultHasher,
-    /// A sum of hashes, for the others.
+    /// The sum of the hashes of the parts whose order does not matter, such as the members of a set.
     unordered: u64,
     has_parts: bool,
 }

@@ -29,7 +29,7 @@ const GZIP_START: &[u8] = b"\x1f\x8b";
 
 /// What a load reads.
 pub struct KeyFiles {
-    /// If they are a backup.
+    /// The manifest, if the files are a backup. `None` for plain RDB files.
     pub manifest: Option<Manifest>,
     pub(super) parts: Vec<Part>,
 }
@@ -38,14 +38,16 @@ pub struct KeyFiles {
 pub(super) struct Part {
     pub(super) snapshot: (PathBuf, Option<SavedFile>),
     pub(super) changes: Option<(PathBuf, SavedFile)>,
-    /// The keys that count: a server can have leftovers of other slots.
+    /// The placement and the slots of the saved group. Only keys of these slots are loaded, because a server
+    /// can have leftovers of other slots. `None` for a plain RDB file.
     pub(super) owned: Option<Rc<(Placement, SlotSet)>>,
-    /// The slots of which such leftovers were known.
+    /// The slots that were known to have leftovers when the backup was saved.
     leftovers: BTreeSet<u16>,
 }
 
 impl Part {
-    /// Whether a key neither counts nor is a known leftover.
+    /// Whether a key is outside the slots of the saved group, and is neither a known leftover nor a trial
+    /// key.
     pub(super) fn is_stray(&self, database: u32, name: &[u8]) -> bool {
         self.owned.as_deref().is_some_and(|(placement, slots)| {
             let slot = placement.of(database).slot_of(name);
@@ -55,16 +57,16 @@ impl Part {
 }
 
 impl KeyFiles {
-    /// About the number of their keys. 0: only reading them would tell.
+    /// The approximate number of keys in the files. 0 if no manifest records it.
     #[must_use]
     pub fn keys(&self) -> u64 {
         self.manifest.as_ref().map_or(0, |manifest| manifest.keys)
     }
 
-    /// The directory of a backup, or RDB files.
+    /// Finds the files of a load. `paths` is either the directory of one backup, or a list of RDB files.
     ///
     /// # Errors
-    /// A directory is no complete backup.
+    /// A directory is not a complete backup, or is not the only path.
     pub fn open(paths: &[PathBuf]) -> Result<Self, String> {
         let Some(directory) = paths.iter().find(|path| path.is_dir()) else {
             let part = |path: &PathBuf| Part {
@@ -143,7 +145,7 @@ impl CheckedFile {
         Ok(Self { file, path: path.to_owned(), expected: expected.cloned(), checksum, bytes: 0 })
     }
 
-    /// Appends the next bytes. False at the end.
+    /// Appends the next bytes of the file to `buffer`. Returns false at the end of the file.
     fn read(&mut self, buffer: &mut Vec<u8>) -> Result<bool, TransferError> {
         let start = buffer.len();
         let len = (&mut self.file)
@@ -180,11 +182,11 @@ impl SnapshotFile {
         Ok(Self { file, reader: SnapshotReader::default(), buffer: Vec::new() })
     }
 
-    /// Passes the next keys to a visitor. False at the end.
+    /// Passes the next keys to a visitor. Returns false at the end of the file.
     pub(super) fn read(&mut self, visitor: &mut impl Visitor) -> Result<bool, TransferError> {
         self.buffer.clear();
         let has_more = self.file.read(&mut self.buffer)?;
-        // Formats without a checksum.
+        // The RDB versions 1 to 4 have no checksum.
         if self.file.bytes <= READ_BYTES
             && (b'1'..=b'4')
                 .any(|digit| self.buffer.starts_with(&[b"REDIS000".as_slice(), &[digit]].concat()))
@@ -208,7 +210,7 @@ impl SnapshotFile {
                 | RdbError::Indivisible { ref key }),
             ) => Err(self.file.error(position, &format!("the key `{}`: {error}", key_text(key)))),
             Err(error) => Err(self.file.error(position, &error)),
-            // A command, or the time before it.
+            // In an append-only file, a command (`*`) or a timestamp (`#`) follows the snapshot.
             Ok(()) if matches!(self.reader.extras().trailer, Some(b'*' | b'#')) => {
                 Err(self.file.error(
                     position,
@@ -220,14 +222,14 @@ impl SnapshotFile {
         }
     }
 
-    /// The format of a file.
+    /// Reads the RDB format from the beginning of the snapshot of `part`.
     pub(super) fn format_of(part: &Part) -> Result<RdbFormat, TransferError> {
         let mut file = Self::open(part)?;
         file.read(&mut KeyCounter::default())?;
         Ok(file.reader.format())
     }
 
-    /// Adds what a load leaves out. Call it at the end.
+    /// Adds remarks about what a load leaves out of this file. Call it after the whole file has been read.
     pub(super) fn remark(&self, remarks: &mut Remarks) {
         let extras = self.reader.extras();
         let path = &self.file.path;
@@ -264,7 +266,7 @@ impl SnapshotFile {
             );
         }
         match extras.trailer {
-            // The names of the formats.
+            // A snapshot begins with `REDIS` or `VALKEY`.
             Some(b'R' | b'V') => add(
                 Weight::Loss,
                 "seems to have a second snapshot after the first one, which is not loaded",
@@ -292,7 +294,7 @@ type Change<'a> = (u32, &'a [u8], Args<'a>);
 pub(super) struct ChangeFile {
     file: CheckedFile,
     buffer: Vec<u8>,
-    /// The bytes of the buffer that are used.
+    /// How many bytes at the front of `buffer` have been parsed.
     used: usize,
     framer: RequestFramer,
     spans: Vec<Span>,
@@ -354,4 +356,5 @@ impl ChangeFile {
     }
 }
 
+/// Replicated commands that change neither keys nor functions.
 const IGNORED: [&str; 7] = ["ping", "multi", "exec", "replconf", "script", "publish", "spublish"];

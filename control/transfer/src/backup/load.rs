@@ -31,31 +31,32 @@ use crate::request::TransferContext;
 use crate::server::scan::Scan;
 use crate::server::{ANSWER_TIMEOUT, Questions, ServerConn};
 
-/// The changed keys that get their names at once.
+/// How many changed keys get their real names in one batch.
 const PUBLISHED_MAX: usize = 1000;
 
 /// What happens to keys and function libraries that the product has already.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Existing {
-    /// Nothing is loaded. Keys that clients create after the check stay, and are named.
+    /// The load is refused. If a client creates a key after the check, that key stays and is reported.
     #[default]
     Refuse,
-    /// They stay.
+    /// Existing keys and libraries stay as they are.
     Keep,
-    /// They are replaced.
+    /// Existing keys and libraries are replaced.
     Replace,
 }
 
 /// Which keys are loaded, and how.
 #[derive(Clone, Debug, Default)]
 pub struct LoadOptions {
-    /// Glob patterns, of which a key matches one. None: all keys, and the functions.
+    /// A key is loaded if it matches one of these glob patterns. If the list is empty, all keys match.
+    /// Functions are only loaded if both this list and `databases` are empty.
     pub patterns: Vec<Vec<u8>>,
     /// The databases whose keys are loaded. If it is empty, all databases are.
     pub databases: Vec<u32>,
     /// Groups with an eviction policy may evict keys.
     pub allows_eviction: bool,
-    /// See [`Existing`].
+    /// What happens to keys and function libraries that the product has already.
     pub existing: Existing,
 }
 
@@ -70,17 +71,19 @@ pub struct KeyLoad {
     pub(super) files: Rc<KeyFiles>,
     pub(super) options: LoadOptions,
     pub(super) writer: LoadWriter,
-    /// [`Self::check`] finds them.
+    /// The function libraries to load. [`Self::check`] collects them from the files.
     pub(super) libraries: Libraries,
     pub(super) route: Route,
     spool: Spool,
-    /// For commands of modules. The connections of the writer have requests in flight.
+    /// A separate connection for asking about the commands of modules, because the connections of the writer
+    /// have requests in flight.
     guide: Option<ServerConn>,
     commands: OtherCommands,
 }
 
 impl KeyLoad {
-    /// Connects to all primaries. `is_writing`: it also ends earlier loads. Large streams may be kept in `directory`.
+    /// Connects to all primaries. With `is_writing`, it also ends earlier loads. Large streams may be kept in
+    /// `directory`.
     ///
     /// # Errors
     /// A primary does not answer.
@@ -135,7 +138,7 @@ impl KeyLoad {
         })
     }
 
-    /// The changes of a request, in the forms that all targets have. None for one that concerns functions.
+    /// The changes of a request, in the forms that all targets accept. A `FUNCTION` request has no changes.
     async fn changes_of<'a>(
         &mut self,
         database: u32,
@@ -158,7 +161,8 @@ impl KeyLoad {
         Ok(vec![self.commands.describe(database, request, args, self.guide.insert(guide)).await?])
     }
 
-    /// Also returns the commands that each target needs for them.
+    /// Reads the recorded changes of `part`. Returns the keys that they concern, and the newer commands that
+    /// each target needs to repeat them.
     pub(super) async fn changed_keys(
         &mut self,
         part: &Part,
@@ -183,7 +187,8 @@ impl KeyLoad {
                     }
                     continue;
                 };
-                // Nearly all servers have the older ones.
+                // Only newer and unknown commands are checked, because nearly all servers have the older
+                // ones.
                 if crate::copy::command_table()
                     .and_then(|table| table.lookup(name.as_bytes()))
                     .is_none_or(command::Command::is_newer)
@@ -201,7 +206,8 @@ impl KeyLoad {
         Ok((keys, needed))
     }
 
-    /// Writes everything, after [`Self::check`]. `progress` gets the keys so far.
+    /// Writes all keys and libraries. Call it after [`Self::check`]. `progress` receives the number of keys
+    /// so far.
     ///
     /// # Errors
     /// A group has failed or refuses a key. Some keys are loaded then, and [`Self::clean_up`] should follow.
@@ -285,7 +291,7 @@ impl KeyLoad {
         loop {
             let records = self.spool.take().await?;
             if records.is_empty() {
-                // Signals and the driver get their turn, also while no key is wanted.
+                // Lets the signal handler and the driver run, even while no key is wanted.
                 tokio::task::yield_now().await;
                 return self.writer.keep_busy().await;
             }
@@ -330,7 +336,8 @@ impl KeyLoad {
         Ok(())
     }
 
-    /// The payload of a RESTORE may have another format, and deadlines of fields.
+    /// Repeats a recorded RESTORE. Its payload is converted, because it may have another format than the
+    /// target, and deadlines of fields.
     async fn restore(
         &mut self,
         database: u32,
@@ -394,7 +401,8 @@ impl KeyLoad {
         Ok(())
     }
 
-    /// For keys of one target and one database. `None`: the changes have deleted it.
+    /// Reads the shifted deadlines of staged keys, which must all have the same target and database. An entry
+    /// is `None` if the changes have deleted the key, and `Some(None)` if the key has no deadline.
     async fn shifted_deadlines(
         &mut self,
         keys: &[(u32, &[u8], Stage)],
@@ -443,7 +451,7 @@ impl KeyLoad {
         Ok(())
     }
 
-    /// Why a replica does not have the keys yet.
+    /// Returns why a replica does not have the loaded keys yet, or `None` if all targets have confirmed them.
     ///
     /// # Errors
     /// A primary may have lost keys since they were written.

@@ -1,4 +1,4 @@
-//! The file that describes a backup. It is written last, so a directory without it is no backup.
+//! The file that describes a backup. It is written last, so a directory without it is not a backup.
 //!
 //! Bounds: [`BYTES_MAX`].
 
@@ -13,7 +13,7 @@ use admin_api::keys::KeyFacts;
 use routing::placement::PlacementRule;
 use serde::{Deserialize, Serialize};
 
-/// Its name in the directory of a backup.
+/// The file name of the manifest in the directory of a backup.
 pub const MANIFEST_NAME: &str = "manifest.json";
 
 /// Format 3 is only for backups with `best_effort`, which earlier versions would take for complete ones.
@@ -27,30 +27,30 @@ pub(super) fn format_for(rules: &[PlacementRule]) -> u64 {
     if rules.iter().any(PlacementRule::is_join) { 2 } else { 1 }
 }
 
-/// The description of a backup. It is written last, so a directory without it is no backup.
+/// The description of a backup. It is written last, so a directory without it is not a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     pub(super) format: u64,
-    /// The product.
+    /// The name of the saved product.
     pub product_name: String,
     /// The moment that the backup shows, in milliseconds since 1970.
     pub time_ms: u64,
-    /// How long clients have waited for it.
+    /// How long clients had to wait while the moment was fixed.
     pub held_ms: u64,
-    /// The keys in its snapshots. 0 in backups before 0.5.0.
+    /// The number of keys in the snapshots. 0 in backups before 0.5.0.
     #[serde(default)]
     pub keys: u64,
     pub(super) values: String,
-    /// The placement rules at that time.
+    /// The placement rules at the moment of the backup.
     pub rules: Vec<PlacementRule>,
     pub(super) groups: Vec<SavedGroup>,
-    /// `None` in backups of 0.3.0.
+    /// The facts about the saved product, such as its durability. `None` in backups of 0.3.0.
     #[serde(default)]
     pub facts: Option<KeyFacts>,
     /// The keys whose recorded changes a load may not repeat exactly.
     #[serde(default)]
     pub untested: NamedKeys,
-    /// Set if its groups have no common moment.
+    /// Set if the saved groups have no common moment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub best_effort: Option<BestEffort>,
 }
@@ -61,7 +61,7 @@ pub struct BestEffort {
     /// The slots of the groups that were not saved.
     #[serde(default, skip_serializing_if = "SlotSet::is_empty")]
     pub missing: SlotSet,
-    /// Why each of them was not.
+    /// For each group that was not saved, the reason.
     pub omissions: Vec<String>,
 }
 
@@ -91,7 +91,7 @@ pub(super) struct SavedGroup {
     pub(super) changes: SavedFile,
     #[serde(default)]
     pub(super) modules: Modules,
-    /// Its primary was a Valkey. False in backups before 0.5.0.
+    /// Whether the primary of the group was a Valkey server. False in backups before 0.5.0.
     #[serde(default)]
     pub(super) is_valkey: bool,
 }
@@ -100,7 +100,7 @@ pub(super) struct SavedGroup {
 pub(super) struct SavedFile {
     pub(super) name: String,
     pub(super) bytes: u64,
-    /// Its CRC-64/XZ, in hex digits.
+    /// The CRC-64/XZ of the file, in hex digits.
     pub(super) crc64: String,
 }
 
@@ -108,7 +108,7 @@ impl Manifest {
     /// Reads the manifest of a directory.
     ///
     /// # Errors
-    /// It is missing, damaged or newer. The text names the file.
+    /// The file is missing or damaged, or has a newer format. The text names the file.
     pub fn read(directory: &Path) -> Result<Self, String> {
         let path = directory.join(MANIFEST_NAME);
         let mut bytes = Vec::new();
@@ -120,7 +120,7 @@ impl Manifest {
     /// Parses and checks the content of a manifest file.
     ///
     /// # Errors
-    /// It is damaged or newer.
+    /// The content is damaged, or has a newer format.
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         #[derive(Deserialize)]
         struct Version {
@@ -151,7 +151,7 @@ impl Manifest {
         }
     }
 
-    /// Whether a load of it gives all keys of one moment.
+    /// Whether loading the backup restores all keys as of one moment.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.untested.count == 0 && self.best_effort.is_none()
@@ -168,7 +168,7 @@ impl Manifest {
         self.groups.iter().flat_map(|group| [&*group.snapshot.name, &*group.changes.name])
     }
 
-    /// Their size.
+    /// The total size of the snapshots and the recorded changes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         let sizes =

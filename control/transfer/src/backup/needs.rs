@@ -22,13 +22,13 @@ impl Manifest {
         self.facts.as_ref().is_some_and(|facts| facts.expand_values.contains(&Some(true)))
     }
 
-    /// Its rules, as they are given to `placement add`.
+    /// The placement rules of the backup, as they are given to `placement add`.
     #[must_use]
     pub fn rules_text(&self) -> String {
         Vec::from_iter(self.rules.iter().map(ToString::to_string)).join(" ")
     }
 
-    /// A text for each need.
+    /// Describes each thing that a product needs beyond the keys, such as placement rules or modules.
     #[must_use]
     pub fn needs(&self) -> Vec<String> {
         let Modules { names, indexes } = self.modules();
@@ -54,7 +54,8 @@ impl Manifest {
         }
     }
 
-    /// Adds what a product with these groups lacks.
+    /// Adds remarks about what the receiving product lacks: compression, modules or search indexes. `facts`
+    /// and `groups` describe that product.
     pub(super) fn compare(
         &self,
         facts: Option<&KeyFacts>,

@@ -11,7 +11,7 @@ use crate::error::{TransferError, unfit};
 
 const PARTIAL: &str = ".partial";
 
-/// The free space of the disk is checked once for so many bytes.
+/// The free space of the disk is checked once per this many written bytes.
 const CHECKED_BYTES: usize = 1 << 20;
 
 /// A file that is deleted unless it is kept.
@@ -19,7 +19,7 @@ pub(super) struct PartialFile {
     pub(super) file: File,
     pub(super) path: PathBuf,
     name: String,
-    /// So many further bytes are known to fit.
+    /// How many more bytes are known to fit on the disk.
     checked_bytes: usize,
 }
 
@@ -35,7 +35,7 @@ impl PartialFile {
         })
     }
 
-    /// Fails before it would use the reserve of the disk.
+    /// Appends bytes to the file. Fails without writing if they would use the reserve of the disk.
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), TransferError> {
         if bytes.len() > self.checked_bytes {
             self.checked_bytes = bytes.len().max(CHECKED_BYTES);
@@ -45,6 +45,7 @@ impl PartialFile {
         self.file.write_all(bytes).map_err(|error| of_file(&self.path, &error))
     }
 
+    /// Syncs the file, and gives it its final name.
     pub(super) fn keep(&self) -> Result<(), TransferError> {
         let kept = self
             .file
@@ -60,7 +61,7 @@ impl PartialFile {
 
 impl Drop for PartialFile {
     fn drop(&mut self) {
-        // It has another name if it is kept.
+        // A file that was kept has been renamed, so it is not removed here.
         let _ = fs::remove_file(&self.path);
     }
 }

@@ -13,11 +13,11 @@ pub(super) enum Weight {
 /// What a load leaves out or cannot check, as texts for the operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Remarks {
-    /// Clients may lack something.
+    /// Things that clients may lack after the load.
     pub warnings: Vec<String>,
-    /// They will. The other keys are loaded.
+    /// Things that clients will certainly lack. The other keys are loaded.
     pub losses: Vec<String>,
-    /// Nothing is loaded.
+    /// Reasons why nothing is loaded.
     #[serde(skip)]
     pub refusals: Vec<String>,
 }
@@ -31,7 +31,7 @@ impl Remarks {
         }
     }
 
-    /// Turns all of them into warnings.
+    /// Turns all refusals and losses into warnings.
     pub fn accept(&mut self) {
         self.warnings.append(&mut self.refusals);
         self.warnings.append(&mut self.losses);

@@ -38,18 +38,18 @@ use crate::request::TransferContext;
 use crate::server::modules::Modules;
 use crate::server::{ServerConn, ServerError};
 
-/// The limit for the position of a primary. Clients wait meanwhile.
+/// The time limit for a primary to report its position. Clients wait meanwhile.
 const POSITION_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Longer than a dashboard holds the slots.
+/// The time limit for all primaries to fork. It is longer than a dashboard holds the slots.
 const FORK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What the groups of one attempt share.
 struct Attempt<'a> {
     directory: &'a Path,
-    /// The primaries have forked at the moment.
+    /// Whether the primaries have forked at the moment of the backup, so that no changes are recorded.
     is_forked: bool,
-    /// The groups whose snapshots have begun.
+    /// The number of groups whose snapshots have begun.
     begun: watch::Sender<usize>,
     moment: watch::Sender<Option<KeyMoment>>,
     keys: Cell<u64>,
@@ -95,7 +95,7 @@ impl GroupLink {
 pub enum SaveMethod {
     /// All primaries fork during [`KeySave::fork`].
     Forks,
-    /// They fork when they like, and their changes until the moment are recorded.
+    /// Each primary forks at its own time, and its changes until the moment are recorded.
     Changes,
 }
 
@@ -128,7 +128,7 @@ impl KeySave {
     /// Lets all primaries fork, while their slots are held at these positions.
     ///
     /// # Errors
-    /// [`TransferError::Failed`] if one is late, or has begun its snapshot before.
+    /// [`TransferError::Failed`] if a primary forks too late, or offers a snapshot from before its position.
     pub async fn fork(&mut self, positions: &[StreamPosition]) -> Result<(), TransferError> {
         let requests = try_join_all(self.links.iter_mut().map(GroupLink::request));
         timeout(FORK_TIMEOUT, requests)
@@ -147,8 +147,9 @@ impl KeySave {
         Ok(())
     }
 
-    /// Saves all groups in an empty directory. `mark` returns the moment
-    /// of [`Self::fork`], or chooses one. `progress` gets the keys so far. After an error, or if it is dropped, the directory is empty again.
+    /// Saves all groups in an empty directory. `mark` returns the moment of [`Self::fork`], or chooses one.
+    /// `progress` receives the number of keys so far. After an error, or if the future is dropped, the
+    /// directory is empty again.
     ///
     /// # Errors
     /// [`TransferError::Failed`] if another attempt may succeed.
@@ -255,7 +256,8 @@ impl<'a> Attempt<'a> {
         })
     }
 
-    /// It is also read, so that a file which no load could read is not taken for a backup.
+    /// Writes the snapshot of a group to its file. The snapshot is also parsed, so that a file which no load
+    /// could read is not taken for a backup.
     async fn save_snapshot(
         &self,
         link: &mut ReplicaLink,
@@ -284,6 +286,8 @@ impl<'a> Attempt<'a> {
         }
     }
 
+    /// Records the replication stream of a group from its snapshot to the moment. Returns the file and its
+    /// length.
     async fn save_changes(
         &self,
         link: &mut ReplicaLink,
@@ -332,7 +336,8 @@ impl<'a> Attempt<'a> {
     }
 }
 
-/// Connects to the primaries, and returns a future that asks for their positions. So connections are open before clients wait.
+/// Connects to the primaries, and returns a future that asks for their positions. These are two steps, so
+/// that the connections are open before clients have to wait.
 ///
 /// # Errors
 /// A primary does not answer, or is a replica.

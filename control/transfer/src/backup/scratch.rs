@@ -48,7 +48,7 @@ impl ScratchServer {
     /// Connects to a server.
     ///
     /// # Errors
-    /// It does not answer.
+    /// The server does not answer.
     pub async fn connect(
         addr: &BackendAddr,
         context: &TransferContext,
@@ -66,10 +66,11 @@ impl ScratchServer {
         }
     }
 
-    /// Fails unless it is empty, and nothing else uses it. A new group of a product is empty, too, but its dashboard is connected.
+    /// Checks that the server is empty, and that nothing else uses it. Being empty is not enough: a new group
+    /// of a product is empty, too, but its dashboard is connected.
     ///
     /// # Errors
-    /// In that case.
+    /// The server has keys or other clients, replicates with other servers, or does not answer.
     pub async fn check_unused(&mut self) -> Result<(), TransferError> {
         let info = server_info(&mut self.conn).await?;
         let is_alone = info_field(&info, "role") == Some("master")
@@ -90,10 +91,10 @@ impl ScratchServer {
         )))
     }
 
-    /// The modules that the files need, and that it lacks.
+    /// The modules that the files need, and that this server lacks.
     ///
     /// # Errors
-    /// It does not answer.
+    /// The server does not answer.
     pub async fn missing_modules(
         &mut self,
         files: &KeyFiles,
@@ -105,10 +106,11 @@ impl ScratchServer {
 }
 
 impl KeyLoad {
-    /// Compares the only target with the files, after [`Self::write`]. `progress` gets the keys so far.
+    /// Compares the only target with the files. Call it after [`Self::write`]. `progress` receives the number
+    /// of keys so far.
     ///
     /// # Errors
-    /// They differ.
+    /// The target differs from the files.
     pub async fn prove(&mut self, progress: &dyn Fn(u64)) -> Result<RestoreProof, TransferError> {
         let mut changed = Vec::new();
         for part in &Rc::clone(&self.files).parts {
@@ -153,7 +155,8 @@ impl KeyLoad {
         }))
     }
 
-    /// Returns the rules that the files need, too.
+    /// Passes the digest of each key in a new snapshot of the server to `found`. Returns the rules of these
+    /// digests, which those of the files must follow, too.
     async fn digest_server(
         &mut self,
         changed: &[ChangedKeys],
@@ -166,7 +169,7 @@ impl KeyLoad {
             .ok_or_else(|| failed("the load has no server".to_owned()))?;
         let addr = target.conn.addr();
         let mut conn = target.transfer.connect(addr).await?;
-        // A refusal only costs some seconds.
+        // If the server refuses this, its snapshot only begins some seconds later.
         conn.ask(&[b"CONFIG", b"SET", b"repl-diskless-sync-delay", b"0"], ANSWER_TIMEOUT).await?;
         let horizon_ms =
             server_time(&mut conn).await?.saturating_add(FORK_TIME_MAX.as_secs() * 1000);
@@ -213,7 +216,7 @@ impl KeyLoad {
             let mut digests = KeyDigests { is_wanted, found, rules, value: ValueDigest::default() };
             let mut file = SnapshotFile::open(part)?;
             while file.read(&mut digests)? {
-                // Signals get their turn.
+                // Lets the task that handles signals run.
                 tokio::task::yield_now().await;
             }
         }

@@ -16,11 +16,13 @@ use crate::key_transfer::KeyTransfer;
 use crate::observer::Unobserved;
 use crate::request::TransferContext;
 
-/// A backup leaves a twentieth of its disk, up to this size.
+/// A backup leaves a twentieth of its disk free, but at most this many bytes.
 const RESERVE_BYTES_MAX: u64 = 2 << 30;
 const RESERVE_DIVISOR: u64 = 20;
 
-/// For the first backup. Most snapshots are larger, so few are refused wrongly; the reserve is also checked while they arrive.
+/// How many bytes of memory are assumed per byte of the files, when there is no earlier backup. Most
+/// snapshots are larger, so few backups are refused wrongly. The reserve is also checked while the snapshots
+/// arrive.
 const MEMORY_PER_FILE_BYTE: u64 = 3;
 
 /// The sums over all primaries.
@@ -28,15 +30,15 @@ const MEMORY_PER_FILE_BYTE: u64 = 3;
 pub struct ProductSize {
     /// The number of keys.
     pub keys: u64,
-    /// The memory of their names and values. 0 for a server that does not tell.
+    /// The memory of the names and values of the keys. A server that does not report it counts as 0.
     pub bytes: u64,
 }
 
 impl ProductSize {
-    /// Asks the primaries.
+    /// Asks all primaries for their sizes, and adds them up.
     ///
     /// # Errors
-    /// One does not answer.
+    /// A primary does not answer.
     pub async fn of(layout: &KeyLayout, context: &TransferContext) -> Result<Self, TransferError> {
         let groups = layout.groups.iter().map(|group| Self::of_group(group, context));
         let mut sum = Self::default();
@@ -55,10 +57,10 @@ impl ProductSize {
         Ok(Self { keys: conn.key_count().await?, bytes: bytes.unwrap_or(0) })
     }
 
-    /// Fails if a backup would probably not leave the reserve of a disk. `last` is the previous backup.
+    /// Checks that a backup would probably leave the reserve of the disk free. `last` is the previous backup.
     ///
     /// # Errors
-    /// In that case.
+    /// The disk is too full, or its free space cannot be read.
     pub fn check_room(
         self,
         directory: &Path,
@@ -77,7 +79,7 @@ impl ProductSize {
     }
 }
 
-/// Fails unless the disk of a directory has so many bytes beyond its reserve.
+/// Fails unless the disk of `directory` has `bytes` free beyond its reserve.
 pub(super) fn check_room(directory: &Path, bytes: u64) -> Result<(), TransferError> {
     let disk = rustix::fs::statvfs(directory)
         .map_err(|error| unfit(format!("`{}`: {error}", directory.display())))?;

@@ -43,7 +43,7 @@ const SCORED_BYTES: u64 = 48;
 const TRIAL_BYTES_MAX: usize = 1 << 20;
 const SAMPLES_MAX: usize = 256;
 
-/// For each target and each type of a module: a key in words, and its value.
+/// One sample for each target and each module type: the description of a key, and its value.
 type Samples = BTreeMap<(usize, u64), (String, Vec<u8>)>;
 
 /// What a load would do.
@@ -51,13 +51,13 @@ type Samples = BTreeMap<(usize, u64), (String, Vec<u8>)>;
 pub struct LoadPlan {
     /// The wanted keys of the snapshots. The changes of a backup can add or delete some.
     pub keys: u64,
-    /// Further ones whose deadlines have passed.
+    /// The wanted keys whose deadlines have passed. They are not counted in `keys`.
     pub expired: u64,
     /// The estimated memory of the keys.
     pub bytes: u64,
     /// The keys that the product has already.
     pub existing: u64,
-    /// The function libraries.
+    /// The number of function libraries to load.
     pub libraries: usize,
     /// What is left out.
     #[serde(flatten)]
@@ -93,7 +93,7 @@ struct Survey<'a> {
     limits: Vec<(BackendAddr, KeyLimit)>,
     /// The members of the current key that are written one by one.
     members: u64,
-    /// Like `members`, for a sorted set.
+    /// The number of members of the current sorted set that are written one by one.
     scored: u64,
     found: Vec<Found>,
     /// The keys that their targets cannot store, and why.
@@ -186,7 +186,7 @@ struct Totals {
 }
 
 impl KeyLoad {
-    /// Checks everything. `progress` gets the keys so far.
+    /// Checks the files and the groups, without writing. `progress` receives the number of keys so far.
     ///
     /// # Errors
     /// A file is damaged, a group cannot take its keys, or keys exist and the options do not say what to do.
@@ -271,7 +271,8 @@ impl KeyLoad {
                     megabytes(bytes),
                     megabytes(room)
                 );
-                // It is only an estimate, and the load still ends before a server with `maxmemory` is full.
+                // The operator may accept this refusal: the size is only an estimate, and the load still ends
+                // before a server with `maxmemory` is full.
                 plan.remarks.add(Weight::Refusal, text);
             }
         }
@@ -364,6 +365,7 @@ impl KeyLoad {
         Ok(())
     }
 
+    /// Adds the `found` keys to the totals, and asks the targets which of them exist already.
     async fn count(
         &mut self,
         found: Vec<Found>,
@@ -377,7 +379,7 @@ impl KeyLoad {
                 if !hashes.insert(hasher.finish()) {
                     return Err(unfit(format!(
                         "the key `{}` of database {} is in `{}` and in an earlier file: load the \
-                     files one by one, with `--replace` or `--keep-existing`",
+                         files one by one, with `--replace` or `--keep-existing`",
                         key_text(&key.1),
                         key.0,
                         part.snapshot.0.display()
@@ -387,7 +389,7 @@ impl KeyLoad {
         }
         let targets = self.writer.targets.iter_mut().zip(&mut totals.targets);
         for (index, (target, (used, needed, sum))) in targets.enumerate() {
-            // That keeps the connection from being idle.
+            // Sending keeps the connection from being idle.
             target.send().await?;
             let own = Vec::from_iter(found.iter().filter(|entry| entry.target == index));
             for own in own.chunk_by(|one, two| one.key.0 == two.key.0) {
@@ -413,7 +415,7 @@ impl KeyLoad {
                 }
             }
         }
-        // Signals and the driver get their turn.
+        // Lets the signal handler and the driver run.
         tokio::task::yield_now().await;
         Ok(())
     }

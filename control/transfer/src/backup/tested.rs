@@ -21,7 +21,7 @@ use crate::error::{NamedKeys, TransferError, key_text, named};
 const FORMS: &str = include_str!("tested_forms.txt");
 const SIGNS: [char; 5] = ['=', '~', '#', '%', '*'];
 
-/// Whether a request has such a form.
+/// Whether a request has one of the forms in `tested_forms.txt`.
 pub(super) fn is_tested(args: &Args<'_>) -> bool {
     let known = command_table().and_then(|table| table.replicated(args));
     let name =
@@ -62,7 +62,8 @@ fn skip(signs: &str, args: &Args<'_>, start: usize) -> Option<usize> {
     })
 }
 
-/// Reads changes to their end, and adds the keys of those with other forms. `check` gets each change.
+/// Reads a file of changes to its end, and adds the keys of changes with untested forms to `found`. Calls
+/// `check` for each change.
 pub(super) fn add_untested(
     file: &mut ChangeFile,
     found: &mut NamedKeys,

@@ -32,13 +32,14 @@ use crate::server::ServerConn;
 const REQUESTS_MAX: usize = 1000;
 const BYTES_MAX: usize = 128 << 10;
 
-/// A further refused key ends the load.
+/// The number of refused keys that a load tolerates. One more ends the load.
 const FAILED_MAX: usize = 100_000;
 
-/// The first one sends the requests, the second one the new names, and the third one reads their replies.
+/// How many sends complete all work of a target: the first sends the requests, the second sends the renames,
+/// and the third reads their replies.
 const SENDS_TO_SETTLE: usize = 3;
 
-/// About 557 years.
+/// How much later all deadlines are under a staging name, so that nothing expires there: about 557 years.
 pub(super) const SHIFT_MS: u64 = 1 << 44;
 
 /// The latest deadlines that servers accept for fields and for keys.
@@ -63,15 +64,15 @@ pub(super) fn staging_pattern() -> Vec<u8> {
 /// What a load has done.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Loaded {
-    /// The keys that it has written.
+    /// The number of keys that the load has written.
     pub keys: u64,
-    /// Those that the product had, and has kept.
+    /// The number of keys that the product had already, and has kept.
     pub kept: u64,
-    /// Those of them that clients have created since the check, although the load was to keep none.
+    /// The kept keys that clients have created since the check, in a load that expected no existing keys.
     pub overtaken: NamedKeys,
-    /// Those whose deadlines have passed.
+    /// The number of keys whose deadlines have passed.
     pub expired: u64,
-    /// The function libraries.
+    /// The number of function libraries.
     pub libraries: u64,
     /// The keys that caches have evicted meanwhile.
     pub evicted: u64,
@@ -110,7 +111,7 @@ impl Loaded {
 pub(super) enum Place {
     /// Under its own name. `is_shifted`: the deadlines of its fields are those of a staged key.
     Own { target: usize, is_shifted: bool },
-    /// Changes follow.
+    /// Under a staging name, because recorded changes of the key follow.
     Staged(Stage),
 }
 
@@ -126,9 +127,9 @@ impl Place {
 enum Purpose {
     Select,
     Write,
-    /// It gives the key its name.
+    /// The request gives the key its real name.
     Name,
-    /// It finds out whether a cache has kept all pieces of the value.
+    /// The request finds out whether a cache has kept all pieces of the value.
     Check,
 }
 
@@ -139,8 +140,8 @@ type Awaited = (KeyId, Purpose);
 #[derive(Default)]
 struct Pipeline {
     awaited: Vec<Awaited>,
-    /// The values that it completes, with their staging numbers and deadlines. They get their names after its replies, so a
-    /// refused piece leaves no part of a value.
+    /// The values that this pipeline completes, with their staging numbers and deadlines. They get their real
+    /// names only after its replies are checked, so that a refused piece does not leave a partial value.
     completed: Vec<(KeyId, usize, Option<u64>)>,
 }
 
@@ -151,13 +152,13 @@ pub(super) struct LoadWriter {
     awaited: Vec<(Pipeline, Pipeline)>,
     pub(super) loaded: Loaded,
     existing: Existing,
-    /// The clock of a server at an instant.
+    /// The time of a server in milliseconds, and the local instant at which it was read.
     clock: (u64, Instant),
     /// The number of the staging name for the next value without changes that needs several requests.
     spare: usize,
-    /// Such a value is incomplete.
+    /// Whether the current value is incomplete, so that more pieces follow.
     is_open: bool,
-    /// It has a field that is not its own.
+    /// Whether the current hash has a placeholder field, which keeps it from becoming empty.
     has_placeholder: bool,
     /// The families in which fields have deadlines.
     with_fields: BTreeSet<usize>,
@@ -291,11 +292,11 @@ impl LoadWriter {
             if let Some(key) = words.get_mut(1) {
                 *key = &name;
             }
-            words
-                .get_mut(2)
-                .zip(time.as_ref())
-                .into_iter()
-                .for_each(|(word, time)| *word = time.as_bytes());
+            if let Some(time) = &time
+                && let Some(word) = words.get_mut(2)
+            {
+                *word = time.as_bytes();
+            }
             self.push(at, piece.key, &words, false);
         }
         self.guard_pieces(at, piece, number);
@@ -317,14 +318,18 @@ impl LoadWriter {
         Ok(())
     }
 
-    /// A cache may evict an incomplete value, and its next piece would create the key again. Only the first one has a deadline.
+    /// Detects the eviction of an incomplete value by a cache, after which the next piece would create the
+    /// key again with a part of its value. The first piece gets a deadline, and PERSIST after the last piece
+    /// shows whether the key still has it.
     fn guard_pieces(&mut self, at: (usize, u32), piece: &ValuePiece<'_>, number: usize) {
-        if self.is_open == piece.end.is_none()
+        let is_first_of_several = !self.is_open && piece.end.is_none();
+        let is_last_of_several = self.is_open && piece.end.is_some();
+        if !(is_first_of_several || is_last_of_several)
             || !self.targets.get(at.0).is_some_and(CopyTarget::is_cache)
         {
             return;
         }
-        if !self.is_open {
+        if is_first_of_several {
             return self.shift_deadline(at, number, piece.key, self.now());
         }
         self.push(at, piece.key, &[b"PERSIST", &staging_name(number)], false);
@@ -361,12 +366,14 @@ impl LoadWriter {
         self.push(at, name, &[b"PEXPIREAT", &staging_name(number), time.as_bytes()], false);
     }
 
-    /// Writes a value with one request, if that is possible.
+    /// Writes a value under its real name with one request, or skips it if it has expired. Returns false if
+    /// one request is not enough.
     fn write_whole(&mut self, at: (usize, u32), args: &Args<'_>, deadline: Option<u64>) -> bool {
         let is_text = args.is_word(0, "set");
         let word = |index| args.get(index).unwrap_or_default();
-        let is_new = self.targets.get(at.0).is_some_and(|target| target.version.redis >= (6, 2));
-        if !(is_text || args.is_word(0, "restore")) || (deadline.is_some() && !is_new) {
+        let accepts_deadline =
+            self.targets.get(at.0).is_some_and(|target| target.version.redis >= (6, 2));
+        if !(is_text || args.is_word(0, "restore")) || (deadline.is_some() && !accepts_deadline) {
             return false;
         }
         if deadline.is_some_and(|deadline| deadline <= self.now()) {
@@ -423,7 +430,8 @@ impl LoadWriter {
         self.push((stage.target, database), &name, &[b"DEL", &name], false);
     }
 
-    /// Sends the requests of the targets that have enough. The next ones are prepared while a target executes them.
+    /// Sends the pipeline of each target for which enough requests are collected. The next requests are
+    /// prepared while the target executes these.
     pub(super) async fn send_if_full(&mut self) -> Result<(), TransferError> {
         let is_full = |target: &CopyTarget| {
             target.requests.count() >= REQUESTS_MAX
@@ -438,7 +446,7 @@ impl LoadWriter {
         Ok(())
     }
 
-    /// Uses the connections that a server might soon close.
+    /// Uses each connection that has been idle for a while, so that its server does not close it.
     pub(super) async fn keep_busy(&mut self) -> Result<(), TransferError> {
         for index in 0..self.targets.len() {
             if self.targets.get(index).is_some_and(CopyTarget::needs_check) {

@@ -1,8 +1,9 @@
 //! What the attempts to copy the slots of a source have found out.
 //!
-//! Each attempt forks a server. So one that fails because of the data or the traffic changes the way of the next one, or
-//! counts: after the same reason twice, none begins until an operator resumes the migration (INVARIANT M-8). Outages of
-//! servers and connections do not count.
+//! Each attempt forks a server, so attempts must not repeat for ever. An attempt that fails because of the
+//! data or the traffic either changes how the next one works, or is counted. After two failures for the same
+//! reason, no attempt begins until an operator resumes the migration (INVARIANT M-8). Outages of servers and
+//! connections are not counted.
 //!
 //! Bounds: [`SHAPES_MAX`] shapes of keys. The number of reasons is that of the error messages.
 
@@ -25,9 +26,10 @@ pub(crate) struct CopyAttempts {
     pub(super) failed_replicas: BTreeSet<BackendAddr>,
     /// The function libraries that the source has had during this attempt.
     pub(super) libraries: BTreeSet<String>,
-    /// A copy from a replica has differed from the source.
+    /// Whether a copy from a replica has differed from the source, so that the source itself must be read.
     pub(super) needs_primary: bool,
-    /// The shapes of keys that have expired on a target, and have spoiled a large key. They get their deadlines in the hold.
+    /// The shapes of keys that have expired on a target, and have spoiled a large key. Keys of these shapes
+    /// get their deadlines only in the hold.
     pub(super) withheld_shapes: BTreeSet<u64>,
     /// The errors that count, without their keys and numbers.
     reasons: BTreeSet<String>,
@@ -36,7 +38,8 @@ pub(crate) struct CopyAttempts {
 }
 
 impl CopyAttempts {
-    /// Whether that changes the way of the next attempt.
+    /// Withholds the deadlines of keys with this shape from the next attempt on. Returns false if the shape
+    /// was withheld already, or if there are too many shapes.
     pub(super) fn withhold(&mut self, shape: u64) -> bool {
         self.withheld_shapes.len() < SHAPES_MAX && self.withheld_shapes.insert(shape)
     }

@@ -1,7 +1,8 @@
 //! The buffer in which a server keeps its changes while it sends a snapshot.
 //!
-//! At `client-output-buffer-limit replica`, the server closes the link without a reason. Each further snapshot would end in the
-//! same way, so that must not be taken for an outage (INVARIANT M-8).
+//! When the buffer reaches `client-output-buffer-limit replica`, the server closes the link without giving a
+//! reason. Each further snapshot would end in the same way, so such a loss must not be taken for an outage
+//! (INVARIANT M-8).
 
 use admin_api::keys::StreamPosition;
 use net::client::info_field;
@@ -22,7 +23,7 @@ pub(super) struct ChangeBuffer {
 }
 
 impl ChangeBuffer {
-    /// `None`: the server does not tell its offset.
+    /// Notes the current state of a server. Returns `None` if the server does not report its offset.
     pub(super) async fn of(
         transfer: &KeyTransfer,
         conn: &mut ServerConn,

@@ -1,7 +1,7 @@
 //! Finds out what a replicated request does to keys.
 //!
-//! The table of commands describes most requests, and the source describes the others. What concerns keys without naming
-//! them ends the copy (INVARIANT M-5).
+//! The table of commands describes most requests, and the source describes the others. A request that
+//! concerns keys without naming them, such as FLUSHALL, ends the copy (INVARIANT M-5).
 //!
 //! Bounds: [`DESCRIBED_MAX`] descriptions of the source.
 
@@ -52,7 +52,7 @@ pub(crate) fn has_no_effect(args: &Args<'_>) -> bool {
 /// False if a change certainly writes no key that moves.
 pub(crate) fn may_concern(database: u32, args: &Args<'_>, route: &Route) -> bool {
     match TABLE.as_ref().and_then(|table| table.replicated(args)) {
-        // They can write to another database, in which the key may have another slot.
+        // MOVE and COPY can write to another database, in which the key may have another slot.
         Some((command, _)) if matches!(command.name(), "move" | "copy") => true,
         Some((command, keys)) if !keys.is_empty() && !command.runs_script() => {
             let mut written = keys.iter().filter(|key| key.is_written);
@@ -72,32 +72,32 @@ pub(crate) enum Expiry {
 /// What a change does, as far as the replay has to know it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// Its result depends on its keys, and it sets no deadline.
+    /// The result depends on the keys of the change, and no deadline is set.
     #[default]
     Edits,
-    /// It may remove the last element of its key.
+    /// The change may remove the last element of its key.
     Shrinks,
-    /// It moves an element from its first list to its second one.
+    /// The change moves an element from its first list to its second one.
     Passes,
-    /// It replaces its written key with a result from the others.
+    /// The change replaces its written key with a result from its other keys.
     Stores,
-    /// It deletes its key.
+    /// The change deletes its key.
     Deletes,
-    /// Its result does not depend on its key.
+    /// The result does not depend on the earlier value of the key.
     Overwrites(Option<Expiry>),
-    /// It only sets the deadline of its key.
+    /// The change only sets the deadline of its key.
     Expires(Expiry),
-    /// It may set deadlines.
+    /// The change may set the deadlines of its keys.
     MayExpire(Option<Expiry>),
-    /// It may set the deadlines of fields.
+    /// The change may set the deadlines of fields.
     MayExpireFields,
-    /// Its second key gets the value and the deadlines of its first one.
+    /// The second key gets the value and the deadlines of the first key.
     Duplicates,
     /// A consumer group has read entries. Before Redis 7.4, their number is not replicated.
     Delivers(Vec<u8>),
-    /// It sets the number of entries that a consumer group has read.
+    /// The change sets the number of entries that a consumer group has read.
     Counts(Vec<u8>),
-    /// Its result depends on keys that it does not name.
+    /// The result depends on keys that the change does not name.
     Unknown,
 }
 
@@ -144,12 +144,12 @@ pub(crate) struct Changes {
     known: OtherCommands,
 }
 
-/// Whether a command that the table lacks has one key, in its first argument.
+/// For each command that the table lacks: whether its only key is its first argument.
 #[derive(Default)]
 pub(crate) struct OtherCommands(BTreeMap<Vec<u8>, bool>);
 
 impl OtherCommands {
-    /// The change of such a request, with the keys that a server finds in it.
+    /// Describes a request whose command the table lacks, with the keys that a server finds in it.
     pub(crate) async fn describe<'a>(
         &mut self,
         database: u32,
@@ -253,7 +253,7 @@ pub(crate) fn described_by_table<'a>(
     changes.collect()
 }
 
-/// A change without its request.
+/// Describes a request by the table of commands. The field `request` of the result stays empty.
 fn described(database: u32, args: &Args<'_>) -> Option<Change<'static>> {
     let (command, used) = command_table()?.replicated(args)?;
     let argument = |index| args.get(index).unwrap_or_default();
@@ -340,7 +340,7 @@ fn fields(name: &str, args: &Args<'_>) -> Vec<Vec<u8>> {
     args.iter().skip(first).step_by(step).take(count).map(<[u8]>::to_vec).collect()
 }
 
-/// The index of the first of some options, from an index on.
+/// The index of the first argument from `from` on that is one of the options `names`.
 pub(crate) fn option(args: &Args<'_>, from: usize, names: &[&str]) -> Option<usize> {
     (from..args.len()).find(|index| names.iter().any(|name| args.is_word(*index, name)))
 }

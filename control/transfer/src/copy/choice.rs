@@ -74,7 +74,7 @@ impl KeyTransfer {
     /// say so.
     ///
     /// # Errors
-    /// A server does not answer, the keys do not fit into the target, or it has stray keys.
+    /// A server does not answer, the keys do not fit into the target, or the target has stray keys.
     pub async fn prepare_copy(&self) -> Result<(), TransferError> {
         self.check_not_stopped()?;
         let (mut source, mut target) = self.connect_both().await?;

@@ -9,7 +9,8 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use super::KeyId;
 
-/// With 10 million keys, one in 100 others is taken for one of them. That costs a request.
+/// The size of the Bloom filter. With 10 million keys in it, one in 100 other keys is a false positive, which
+/// costs one request.
 const FILTER_BITS: u64 = 1 << 27;
 const FILTER_HASHES: u64 = 3;
 
@@ -26,27 +27,27 @@ fn hash(value: impl Hash) -> u64 {
     hasher.finish()
 }
 
-/// What of a key may expire.
+/// Whether a whole key may expire, or fields of its hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Expiring {
     Key,
     Fields,
 }
 
-/// A Bloom filter of the keys that have ever had a deadline. It uses no memory before the first one.
+/// A Bloom filter of the keys that have ever had a deadline. It uses no memory until a key is inserted.
 #[derive(Default)]
 pub(crate) struct ExpiringKeys {
     words: Vec<u64>,
     /// The hashes of some keys that the source is known to lack.
     deleted: Vec<u64>,
-    /// Otherwise the target may not even know deadlines of fields.
+    /// Whether any field has had a deadline. If not, the target may not even support deadlines of fields.
     has_fields: bool,
-    /// Each step halves the filter.
+    /// How often the size of the filter is halved, because several filters share the memory.
     halvings: u32,
 }
 
 impl ExpiringKeys {
-    /// One of so many filters that share the memory.
+    /// Creates one of `count` filters that share the memory.
     pub(crate) fn one_of(count: usize) -> Self {
         Self { halvings: count.next_power_of_two().ilog2().min(8), ..Self::default() }
     }
@@ -94,7 +95,7 @@ impl ExpiringKeys {
         }
     }
 
-    /// Whether it is known to be correct that the target lacks a key.
+    /// Whether the source is known to lack a key, so that it is correct if the target lacks it, too.
     pub(crate) fn is_missing(&self, key: &KeyId) -> bool {
         self.place_of(key).is_some_and(|(index, hash)| self.deleted.get(index) == Some(&hash))
     }
@@ -125,7 +126,7 @@ impl ValuePart {
     }
 }
 
-/// The parts of a value that may be wrong; none: the whole key may be.
+/// The parts of a value that may be wrong. An empty set means that the whole key may be wrong.
 pub(crate) type SuspectParts = BTreeSet<ValuePart>;
 
 /// A key, or one of its parts.
@@ -136,7 +137,7 @@ pub(crate) type Suspect = (KeyId, Option<ValuePart>);
 pub(crate) struct Suspicion {
     /// The first command that may have had another result on the target.
     pub(crate) command: Cow<'static, str>,
-    /// The shape of the key that may have expired there.
+    /// The shape of the key that may have expired on the target.
     pub(crate) expired: Option<u64>,
 }
 
@@ -164,12 +165,12 @@ impl Suspects {
         self.keys.get(key).map(|(_, suspicion)| suspicion)
     }
 
-    /// The last one in their order.
+    /// The last suspect, in the order of keys and parts.
     pub(crate) fn last(&self) -> Option<Suspect> {
         self.keys.last_key_value().map(|(key, (parts, _))| (key.clone(), parts.last().cloned()))
     }
 
-    /// Those that follow one in their order, or all.
+    /// The suspects that follow `cursor`, in the order of keys and parts. Without a cursor, all suspects.
     pub(crate) fn after(&self, cursor: Option<&Suspect>) -> impl Iterator<Item = Suspect> {
         let keys = self.keys.range((cursor.map_or(Unbounded, |(key, _)| Included(key)), Unbounded));
         keys.flat_map(move |(key, (parts, _))| {
@@ -205,7 +206,7 @@ impl Suspects {
         }
     }
 
-    /// False if the part is no suspect of its own.
+    /// Removes a suspect part. Returns false if the part was not listed by itself.
     pub(crate) fn remove_part(&mut self, key: &KeyId, part: &ValuePart) -> bool {
         let Some((parts, _)) = self.keys.get_mut(key).filter(|(parts, _)| parts.contains(part))
         else {

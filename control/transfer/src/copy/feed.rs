@@ -1,7 +1,8 @@
 //! Reads a server like a replica, and puts what concerns the targets into the spool.
 //!
-//! A second task sets ticks. They show how far the copy lags, and when a change was executed. If the markers are offsets,
-//! each change or transaction is followed by one, and a link that is cut continues where it has ended.
+//! A second task sets ticks, which show how far the copy lags, and when a change was executed. If the markers
+//! are offsets, a marker follows each change or transaction, and a link that is cut continues where it has
+//! ended.
 //!
 //! Bounds: [`TICKS_MAX`] ticks, [`RESUME_TIME_MAX`] without a link, and the limits of the request framer for a change.
 
@@ -35,7 +36,8 @@ use crate::error::{TransferError, failed};
 use crate::key_transfer::KeyTransfer;
 use crate::server::ServerError;
 
-/// The period of ticks, and that for sources whose changes have times to live: it is the precision of their deadlines.
+/// The period of ticks. The shorter period is for sources that replicate times to live instead of deadlines,
+/// because it determines the precision of the copied deadlines.
 const TICK_PERIOD: Duration = Duration::from_millis(500);
 const PRECISE_TICK_PERIOD: Duration = Duration::from_millis(100);
 
@@ -53,15 +55,15 @@ const RESUME_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The ticks that are not applied yet.
 #[derive(Default)]
 pub(crate) struct Ticks {
-    /// The number of each, when it was sent, and when the source had executed it.
+    /// For each tick: its number, when it was sent, and when the source had executed it.
     sent: RefCell<VecDeque<(u64, Instant, Option<Instant>)>>,
-    /// When the last applied one was sent.
+    /// When the last applied tick was sent.
     passed_at: Cell<Option<Instant>>,
-    /// One has arrived, so those from before the snapshot are removed.
+    /// Whether a tick has arrived, so that the ticks from before the snapshot have been removed.
     has_arrived: Cell<bool>,
     /// The number of the last marker that has arrived, whether it is applied or not.
     pub(super) last_marker: Cell<u64>,
-    /// More changes have arrived.
+    /// Notified when more changes have arrived.
     pub(super) arrival: Notify,
     /// The offset after the snapshot, or after the last change of a key that has arrived.
     pub(super) last_change: Cell<u64>,
@@ -78,7 +80,7 @@ impl Ticks {
         }
     }
 
-    /// The age of the oldest change that is not applied, at least.
+    /// A lower bound for the age of the oldest change that is not applied yet.
     pub(super) fn lag(&self) -> Duration {
         self.sent.borrow().front().map_or(Duration::ZERO, |(_, sent, _)| sent.elapsed())
     }
@@ -132,9 +134,9 @@ impl Ticks {
 pub(crate) struct Feed {
     pub(crate) spool: Rc<Spool>,
     pub(super) ticks: Rc<Ticks>,
-    /// The server that it reads, unless that is the source itself.
+    /// The replica that the feed reads. `None` if it reads the source itself.
     pub(super) replica: Option<BackendAddr>,
-    /// Why it has no link at the moment.
+    /// Why the feed has no link at the moment.
     pub(super) cut: Rc<RefCell<Option<String>>>,
     route: Route,
     tasks: JoinSet<()>,
@@ -273,7 +275,8 @@ impl FeedReader {
         Err(failed(error.to_string()))
     }
 
-    /// Returns the database of the first changes. A replica passes on the stream of its primary, and adds no SELECT.
+    /// Reads the snapshot into the spool. Returns the database of the first changes, which the snapshot has
+    /// to name: a replica passes on the stream of its primary, and adds no SELECT.
     async fn read_snapshot(&self, link: &mut ReplicaLink) -> Result<Option<u32>, TransferError> {
         let mut reader = SnapshotReader::default();
         let mut writer = ValueWriter::new(Rc::clone(&self.route));
@@ -312,7 +315,9 @@ impl FeedReader {
                     let request = link.unread.split_to(len);
                     let record = self.record(&request, Args::new(&request, &link.spans), database);
                     let record = record.map_err(|reason| link.lost(&reason))?;
-                    record.inspect(|record| record.encode(&mut records));
+                    if let Some(record) = &record {
+                        record.encode(&mut records);
+                    }
                     if matches!(record, Some(CopyRecord::Change { .. })) {
                         self.ticks.last_change.set(
                             position.as_ref().map_or(0, |position| position.offset + len as u64),
@@ -335,7 +340,9 @@ impl FeedReader {
             }
         }
         self.spool.push(Converted { records, ..Converted::default() }).await?;
-        marker.inspect(|offset| self.ticks.last_marker.set(*offset));
+        if let Some(offset) = marker {
+            self.ticks.last_marker.set(offset);
+        }
         self.ticks.arrival.notify_one();
         Ok(())
     }
@@ -374,7 +381,8 @@ impl FeedReader {
         if has_no_effect(&args) {
             return Ok(None);
         }
-        // INVARIANT M-5.
+        // INVARIANT M-5: the database of a change is never guessed, because a wrong guess would write other
+        // keys.
         let database = database.ok_or("it has sent a change without a database")?;
         Ok(may_concern(database, &args, &self.route)
             .then_some(CopyRecord::Change { database, request }))

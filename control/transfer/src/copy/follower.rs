@@ -5,7 +5,8 @@
 //! SCAN and tracking ─► DUMP ────────┴─► route ─► replay ─► targets
 //! ```
 //!
-//! Its owner decides when it advances. After an error it cannot continue, unless the error comes from [`CopySource::mark`].
+//! The owner of a follower decides when it advances. After an error the follower cannot continue, unless the
+//! error comes from [`CopySource::mark`].
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -52,10 +53,10 @@ pub(crate) struct Follower {
     unapplied: Bytes,
     /// The last marker that is applied.
     passed: Option<u64>,
-    /// The beginning of one that readers must see as a whole.
+    /// The requests so far of an open transaction, which readers must see as a whole.
     pub(super) transaction: Option<Transaction>,
     changes: Changes,
-    /// The changes that it has seen.
+    /// The number of changes that the follower has seen.
     pub(crate) changes_seen: u64,
     pub(crate) replay: Replay,
     /// How often large keys were read again.
@@ -91,7 +92,7 @@ impl Follower {
         }
     }
 
-    /// The targets have no change from after this position of the source.
+    /// A position of the source after which the targets have no change.
     pub(crate) fn position(&self) -> Option<StreamPosition> {
         if let Some(scan) = &self.scan {
             return scan.position.clone();
@@ -119,8 +120,8 @@ impl Follower {
         self.apply_until(Goal::Marker(marker)).await
     }
 
-    /// Like [`Self::advance`], for a follower that has no deadline. Returns why the
-    /// source cannot be followed at the moment.
+    /// Like [`Self::advance`], for a follower that has no deadline. Returns why the source cannot be followed
+    /// at the moment.
     pub(crate) async fn keep_up(&mut self) -> Result<Option<String>, TransferError> {
         if self.scan.is_some() {
             self.copy_reported(false).await?;
@@ -128,7 +129,7 @@ impl Follower {
             self.feed.spool.check()?;
             let cut = self.feed.cut.borrow().clone();
             if cut.is_some() {
-                // That keeps the connections of the targets from being idle.
+                // Flushing keeps the connections of the targets from being idle.
                 return self.flush().await.map(|()| cut);
             }
             match self.source.mark().await {
@@ -147,7 +148,7 @@ impl Follower {
         self.replay.release_deadlines().await.map(|()| None)
     }
 
-    /// Waits until the feed has read an offset. False if it is cut before.
+    /// Waits until the feed has read up to `offset`. Returns false if its link is cut before that.
     async fn has_arrived(&mut self, offset: u64) -> Result<bool, TransferError> {
         while self.feed.ticks.last_marker.get() < offset {
             self.feed.spool.check()?;
@@ -157,7 +158,8 @@ impl Follower {
             let arrived = self.feed.ticks.last_marker.get();
             self.apply_until(Goal::Marker(arrived)).await?;
             if self.feed.ticks.last_marker.get() == arrived {
-                // The end of the time is a reason to look at the link again. The spool may have a part of a transaction.
+                // After the timeout, the loop checks the link again. The spool may have a part of a
+                // transaction.
                 let _ = timeout(IDLE_PAUSE, self.feed.ticks.arrival.notified()).await;
             }
         }
@@ -173,7 +175,7 @@ impl Follower {
         }
     }
 
-    /// Afterwards the targets have executed everything before the goal, and nothing after it.
+    /// Applies records until the targets have executed everything before `goal`, and nothing after it.
     pub(super) async fn apply_until(&mut self, goal: Goal) -> Result<(), TransferError> {
         let earlier_ticks = self.feed.ticks.last_sent.get();
         let mut last_seen = Instant::now();
@@ -234,7 +236,7 @@ impl Follower {
         self.flush().await
     }
 
-    /// Ticks that are offsets have no records.
+    /// Removes the ticks up to the last applied offset. Ticks that are offsets have no records of their own.
     fn pass_ticks(&self) {
         if let Some(offset) = self.passed
             && self.source.markers.marking == Marking::Offsets

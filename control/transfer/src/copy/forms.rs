@@ -1,7 +1,8 @@
 //! Rewrites replicated requests to simpler ones with the same result.
 //!
-//! A server only replicates a request that has changed something, so its conditions were true. Without them it depends on
-//! less, and older targets accept it. Some forms are even refused by the same version, unless they come from a primary.
+//! A server only replicates a request that has changed something, so the conditions of the request were true.
+//! Without its conditions, a request depends on less, and older targets accept it. Even the same version
+//! refuses some forms, unless they come from a primary.
 //!
 //! Commands that clients send and the target lacks, such as XACKDEL, stay as they are.
 
@@ -20,7 +21,7 @@ pub(crate) struct FormContext<'c> {
     pub(crate) has_field_deadlines: &'c dyn Fn(&[u8]) -> bool,
 }
 
-/// The requests that replace one with the command `name`. `None`: it stays as it is.
+/// The requests that replace a request with the command `name`. `None` if the request stays as it is.
 pub(crate) fn rewrite<'a>(
     name: &str,
     args: &Args<'a>,
@@ -98,7 +99,8 @@ fn set_each<'a>(
     pairs.as_chunks().0.iter().flat_map(set).collect()
 }
 
-/// Redis 8 replicates HINCRBYFLOAT as HSETEX, and Valkey 9 every increment of a field that has a deadline.
+/// Rewrites HSETEX. Redis 8 replicates HINCRBYFLOAT as HSETEX, and Valkey 9 does so for every increment of a
+/// field that has a deadline.
 fn set_fields<'a>(args: &Args<'a>, context: &FormContext<'_>) -> Option<Vec<Words<'a>>> {
     let words = Vec::from_iter(args.iter());
     let at = option(args, 2, &["fields"])?;
@@ -121,7 +123,8 @@ fn set_fields<'a>(args: &Args<'a>, context: &FormContext<'_>) -> Option<Vec<Word
     })
 }
 
-/// An approximate trim is replicated as an exact one with its LIMIT, and IDMP with an id. Clients may send neither.
+/// Rewrites XADD and XTRIM. An approximate trim is replicated as an exact one with its LIMIT, and IDMP is
+/// replicated with an id. Clients may send neither form.
 fn add_or_trim<'a>(args: &Args<'a>) -> Option<Vec<Words<'a>>> {
     let mut kept = vec![args.get(0)?, args.get(1)?];
     let mut at = 2;

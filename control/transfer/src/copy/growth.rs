@@ -24,17 +24,18 @@ pub(crate) struct Growth {
 }
 
 impl Growth {
-    /// Of a request that is not described.
+    /// The growth for a request whose effect is not known.
     pub(crate) const UNKNOWN: Self = Self { named: 0, guessed: UNKNOWN_BYTES };
 
-    /// Of a piece of a value.
+    /// The growth for a piece of a value.
     pub(crate) fn of_piece(piece: &ValuePiece<'_>) -> Self {
         let is_text = piece.request.starts_with(b"*3\r\n$3\r\nSET\r\n");
         let guessed = if is_text { 0 } else { piece.request.len() as u64 * UNPACKING_FACTOR };
         Self { named: piece.allocates, guessed }
     }
 
-    /// Of a request with this command. `offset`: its third argument as a number. `reads_keys`: it has keys that it does not write.
+    /// The growth for a request with the command `name`. `offset` returns the argument after the key as a
+    /// number. `reads_keys` says whether the request has keys that it does not write.
     pub(crate) fn of(name: &str, offset: impl FnOnce() -> Option<u64>, reads_keys: bool) -> Self {
         let named = |bytes: Option<u64>| Self { named: bytes.unwrap_or(0), guessed: 0 };
         match name {

@@ -1,9 +1,9 @@
 //! Deletes the keys of slots on a server that does not serve them: on the source after a switch, and on the target after a
 //! copy that has ended without one.
 //!
-//! A driver can be suspended and replaced. Its late writes or deletions would then change live keys. So a connection that
-//! writes has its slots in its name, and first closes all others with one of these slots. Afterwards its driver checks that
-//! it is still responsible.
+//! A driver can be suspended and replaced. Its late writes or deletions would then change live keys. So a
+//! connection that writes has its slots in its name, and first closes all other connections that name one of
+//! these slots. Afterwards its driver checks that it is still responsible.
 
 pub(crate) mod owner;
 
@@ -28,7 +28,7 @@ const NAME_PREFIX: &str = "keyway-copy:";
 /// How long a deletion waits for a replica.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The most scans of an old server.
+/// How often a server before Redis 5 is scanned at most. Its SCAN can miss keys.
 const PASSES_MAX: usize = 8;
 
 /// Closes the connections to a server that write or delete keys of these slots.
@@ -47,7 +47,8 @@ pub(crate) async fn fence(
     .await
 }
 
-/// The only connection to a server that writes or deletes keys of the slots of a transfer.
+/// Opens the only connection to a server that writes or deletes keys of the slots of a transfer. All other
+/// such connections are closed.
 pub(crate) async fn connect(
     transfer: &KeyTransfer,
     addr: &BackendAddr,
@@ -56,7 +57,7 @@ pub(crate) async fn connect(
     fence(&mut conn, transfer, &transfer.request.slots).await.map(|()| conn)
 }
 
-/// A further connection of the same driver.
+/// Opens a further connection for the same driver, without closing the others.
 pub(crate) async fn connect_beside(
     transfer: &KeyTransfer,
     addr: &BackendAddr,
@@ -69,7 +70,8 @@ pub(crate) async fn connect_beside(
 pub struct Leftovers {
     transfer: KeyTransfer,
     conn: ServerConn,
-    /// To the server that serves the slots. It is never replaced, so it ends with that process.
+    /// The connection to the server that serves the slots. It is never replaced, so it ends with that
+    /// process.
     owner: ServerConn,
 }
 
@@ -119,7 +121,8 @@ impl Leftovers {
             let mut scan = Scan::new(&self.transfer.context.placement);
             while !scan.is_over() {
                 let keys = scan.next_of(&mut self.conn, slots).await?;
-                // INVARIANT M-7.
+                // INVARIANT M-7: leftovers are only deleted while the server of their slots is a running
+                // primary, because they may otherwise be the last copy.
                 if info_field(&self.owner.info("replication").await?, "role") != Some("master") {
                     return Err(failed(format!("{} has become a replica", self.owner.addr())));
                 }

@@ -5,8 +5,9 @@
 //! PSYNC ─► `+FULLRESYNC ID OFFSET` ─┘                                      PSYNC ID OFFSET ─► `+CONTINUE` ─┘
 //! ```
 //!
-//! It only acknowledges the offset 0. So `WAIT` never counts it, and `FAILOVER` never chooses it. A server that shuts down
-//! would wait for it before it saves its data, so the link ends then.
+//! The link only acknowledges the offset 0. So `WAIT` never counts it, and `FAILOVER` never chooses it. A
+//! server that shuts down would wait for the link before it saves its data, so the link ends when a shutdown
+//! begins.
 //!
 //! Bounds: [`SILENCE_MAX`] for each read.
 
@@ -72,12 +73,12 @@ pub(crate) enum Content {
 /// A connection on which a server sends a snapshot, its changes, or both.
 pub(crate) struct ReplicaLink {
     addr: BackendAddr,
-    /// `None` if the server buffers no changes for it.
+    /// The state of the server's buffer of changes. `None` if it buffers no changes for this link.
     buffer: Option<ChangeBuffer>,
     socket: Socket,
     /// The changes that have arrived, after the snapshot.
     pub(crate) unread: BytesMut,
-    /// It remembers how far it has read an incomplete change.
+    /// Splits the changes into requests, and remembers how far it has read an incomplete one.
     pub(crate) framer: RequestFramer,
     pub(crate) spans: Vec<Span>,
     /// The position of the snapshot, after PSYNC.
@@ -85,7 +86,7 @@ pub(crate) struct ReplicaLink {
     limit: Option<SnapshotLimit>,
     /// When the next acknowledgement is sent.
     next_ack: Option<Instant>,
-    /// The server may wait for an acknowledgement.
+    /// Whether the server may be waiting for an acknowledgement of its snapshot.
     is_waiting: bool,
     /// Ends when the server begins to shut down.
     shutdown: LocalBoxFuture<'static, ()>,
@@ -112,7 +113,7 @@ impl ReplicaLink {
         } else {
             pending().boxed_local()
         };
-        // Servers before Redis 2.8.18 refuse it, and do not need it.
+        // Servers before Redis 2.8.18 refuse this option, and do not need it.
         conn.ask(&[b"REPLCONF", b"capa", b"eof"], SILENCE_MAX).await?;
         if let Some(version) = &version.valkey {
             // Otherwise Valkey 9 writes an old format, which lacks types. Valkey 7 refuses the option.
@@ -224,7 +225,8 @@ impl ReplicaLink {
         Err(buffer.overflow(self.start.as_ref()).await.unwrap_or(error))
     }
 
-    /// Adds to [`Self::unread`]. It may be cancelled if the link is dropped afterwards.
+    /// Waits for more bytes, and appends them to [`Self::unread`]. The future may only be cancelled if the
+    /// link is dropped afterwards.
     pub(crate) async fn receive(&mut self) -> Result<(), ServerError> {
         yield_now().await;
         self.unread.reserve(READ_BYTES);

@@ -40,7 +40,7 @@ enum Scanned {
 }
 
 impl Follower {
-    /// Compares the names of all keys, and these values.
+    /// Compares the names of all keys, and the values that `values` selects.
     pub(super) async fn prove(&mut self, values: Comparison) -> Result<(), TransferError> {
         if values == Comparison::Sample {
             self.compare(self.replay.large_keys().cloned().collect(), BYTES_MAX, true).await?;
@@ -51,7 +51,8 @@ impl Follower {
                 self.walk(Scanned::Target(index), database, Comparison::None).await?;
             }
         }
-        // ORDER: a scan deletes overdue keys. Subscribers only learn of that from the source, so it comes last.
+        // ORDER: the source is scanned last. A scan deletes overdue keys, and subscribers only learn of these
+        // deletions from the source.
         for database in self.source.conn.databases().await? {
             self.walk(Scanned::Source, database, values).await?;
         }
@@ -91,7 +92,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Returns the next keys of the slots, and those of the earlier ones that the other side lacks. Both work at the same time.
+    /// Scans the next keys of the slots, and at the same time looks up the `earlier` keys on the other side.
+    /// Returns the new keys, and the earlier keys that the other side lacks.
     async fn step(
         &mut self,
         scanned: Scanned,

@@ -31,7 +31,7 @@ pub(crate) enum CopyRecord<'a> {
     },
     Marker(u64),
     Tick(u64),
-    /// The following changes belong to one transaction, or no longer.
+    /// The beginning or the end of a transaction.
     Transaction {
         is_open: bool,
     },
@@ -42,11 +42,11 @@ pub(crate) enum CopyRecord<'a> {
 pub(crate) struct ValuePiece<'a> {
     pub(crate) database: u32,
     pub(crate) key: &'a [u8],
-    /// Empty if the earlier pieces have everything.
+    /// The encoded request. It is empty if the earlier pieces contain the whole value.
     pub(crate) request: &'a [u8],
-    /// The length of the string that it creates. Never in the last piece.
+    /// The length of the string that the request creates. Always 0 in the last piece.
     pub(crate) allocates: u64,
-    /// Only in the last piece.
+    /// What is known of the whole value. Only the last piece has it.
     pub(crate) end: Option<ValueEnd>,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct ValuePiece<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ValueEnd {
     pub(crate) deadline: Option<u64>,
-    /// Reading it again would block the source.
+    /// Whether the value is so large that reading it again would block the source.
     pub(crate) is_large: bool,
     pub(crate) has_field_deadlines: bool,
 }

@@ -5,8 +5,9 @@
 //! copy:    apply up to the first ─► watch ─► apply up to the second ─► write those without a change
 //! ```
 //!
-//! A key without a change between the markers had the value that was read at the second one. A server executes a small
-//! pipeline without a break, so this also holds for keys that are written all the time.
+//! If a key has no change between the markers, the value that was read is also its value at the second
+//! marker. A server executes a small pipeline without a break, so this also works for keys that are written
+//! all the time.
 //!
 //! Bounds: [`READS_MAX`] suspects and about [`BYTES_MAX`] at once. A key has at most [`KEY_BYTES_MAX`], and one above
 //! [`BYTES_MAX`] is read [`LARGE_READS_MAX`] times. Then the attempt ends.
@@ -168,7 +169,9 @@ impl Follower {
             };
             self.replay.write_request(key, &[b"HSET", name, field, value]);
             // The hash may have expired on the target together with its last field.
-            deadline(expiry).inspect(|deadline| self.replay.write_deadline(key, *deadline));
+            if let Some(deadline) = deadline(expiry) {
+                self.replay.write_deadline(key, deadline);
+            }
             if let Some(deadline) = extra.as_array().and_then(<[_]>::first).and_then(deadline) {
                 let deadline = deadline.to_string();
                 let request = [b"HPEXPIREAT", name, deadline.as_bytes(), b"FIELDS", b"1", field];
@@ -183,7 +186,9 @@ impl Follower {
         };
         let deadline = deadline(expiry).map(|time| time.saturating_add(now));
         if *part == Some(ValuePart::Deadline) {
-            deadline.inspect(|deadline| self.replay.write_deadline(key, *deadline));
+            if let Some(deadline) = deadline {
+                self.replay.write_deadline(key, deadline);
+            }
             return Ok(());
         }
         self.replay.suspects.remove(key);
@@ -205,13 +210,13 @@ impl Follower {
         payload: &[u8],
         deadline: Option<u64>,
     ) -> Result<(), TransferError> {
-        let is_read = self.source.transfer.is_inbound && self.phase == CopyPhase::Following;
-        let staged = (is_read && payload.len() as u64 > SPLIT_BYTES)
+        let has_readers = self.source.transfer.is_inbound && self.phase == CopyPhase::Following;
+        let staged = (has_readers && payload.len() as u64 > SPLIT_BYTES)
             .then(|| staging_key(fastrand::usize(..)));
         let replay = &mut self.replay;
         let name = &key.1;
         let target = (replay.route)(key.0, name);
-        let is_atomic = is_read
+        let is_atomic = has_readers
             && target
                 .and_then(|(at, _)| replay.targets.get(at))
                 .is_some_and(|target| target.has_transactions);
@@ -300,7 +305,8 @@ impl Follower {
     }
 }
 
-/// Adds three requests: for the value, for the deadline of the key, and for that of the field or the time.
+/// Adds three requests for a suspect: for its value, for the deadline of its key, and for the deadline of its
+/// field or else the time of the source.
 pub(super) fn ask(questions: &mut Questions, ((_, name), part): &Suspect, source: &CopySource) {
     match part {
         Some(ValuePart::Field(field)) => questions.push(&[b"HGET", name, field]),

@@ -1,9 +1,10 @@
 //! Writes values and changes to the targets, and finds the keys that may be wrong there (INVARIANT M-5).
 //!
-//! `replay/exactness.rs` decides which keys are *suspects*.
-//! A suspect is correct again when it is overwritten, or copied again (`repair.rs`). Large keys cannot be copied again. They
-//! have [`PLACEHOLDER`] as their deadline until the hold, so that changes which remove or move a deadline still work. So do
-//! keys like those whose expiry has ended an earlier attempt.
+//! `replay/exactness.rs` decides which keys are *suspects*. A suspect is correct again when it is
+//! overwritten, or copied again (`repair.rs`). Large keys cannot be copied again, so they must not expire on
+//! the target. Their deadline is [`PLACEHOLDER`] until the hold, so that changes which remove or move a
+//! deadline still work. The placeholder is also used for keys with the shape of a key whose expiry has ended
+//! an earlier attempt.
 //!
 //! Bounds: [`REQUESTS_MAX`] and [`BYTES_MAX`] for a pipeline, [`WITHHELD_MAX`] deadlines, [`RECENT_MAX`] names.
 
@@ -32,14 +33,15 @@ use exactness::AwaitedChange;
 const REQUESTS_MAX: usize = 1000;
 const BYTES_MAX: usize = 128 << 10;
 
-/// Further large keys get their deadlines at once.
+/// The most deadlines that are withheld. Further large keys get their deadlines at once.
 const WITHHELD_MAX: usize = 10_000;
 
-/// A deadline in the year 4199, and the time to live that only it causes.
+/// A deadline in the year 4199. Only this placeholder causes a time to live of [`PLACEHOLDER_TTL_MIN`] or
+/// more.
 const PLACEHOLDER: u64 = 1 << 46;
 const PLACEHOLDER_TTL_MIN: i64 = 1 << 45;
 
-/// The last written keys, which are compared during the hold.
+/// How many of the last written keys are compared during the hold.
 const RECENT_MAX: usize = 32;
 
 /// Servers round times to milliseconds.
@@ -57,13 +59,13 @@ enum Awaited {
 pub(crate) struct Replay {
     pub(crate) targets: Vec<CopyTarget>,
     pub(crate) route: Route,
-    /// In the order of the source, with the index of the target.
+    /// The replies that are still expected, in the order of the source, each with the index of its target.
     awaited: Vec<(usize, Awaited)>,
     pub(crate) expiring: ExpiringKeys,
     pub(crate) suspects: Suspects,
     /// Large keys with their real deadlines.
     withheld: BTreeMap<KeyId, Option<u64>>,
-    /// The shapes of further such keys.
+    /// The shapes of further keys whose deadlines are withheld.
     withheld_shapes: BTreeSet<u64>,
     /// Keys, and whether a change has written each since it was added.
     pub(crate) watched: BTreeMap<KeyId, bool>,
@@ -109,7 +111,7 @@ impl Replay {
             })
     }
 
-    /// Selects a database on the target of a key.
+    /// Returns the target of a key and its index, after adding a SELECT to its requests if necessary.
     fn target_of(&mut self, database: u32, key: &[u8]) -> Option<(usize, &mut CopyTarget)> {
         let (index, _) = (self.route)(database, key)?;
         let target = self.targets.get_mut(index)?;
@@ -189,7 +191,8 @@ impl Replay {
                 .is_some_and(|first| targets.all(|target| target == Some(first)))
     }
 
-    /// Adds a change that the source has executed at this time, or shortly before. `is_vague`: or long before.
+    /// Adds a change that the source has executed at `time`, or shortly before. With `is_vague`, it may have
+    /// been executed long before.
     pub(crate) fn change(&mut self, change: Change<'_>, time: u64, is_vague: bool) {
         let is_replayed = self.can_repeat(&change);
         let Change { database, command, request, keys, effect, fields, growth } = change;
@@ -218,8 +221,12 @@ impl Replay {
         let Some((index, target)) = self.target_of(database, &first.1) else { return };
         target.growth += growth;
         awaited.ask(&mut target.requests, |requests| {
-            request.inspect(|request| requests.push_encoded(request));
-            deadline.inspect(|time| requests.push(&[b"PEXPIREAT", &first.1, time.as_bytes()]));
+            if let Some(request) = &request {
+                requests.push_encoded(request);
+            }
+            if let Some(time) = &deadline {
+                requests.push(&[b"PEXPIREAT", &first.1, time.as_bytes()]);
+            }
         });
         self.awaited.push((index, Awaited::Change(awaited)));
     }

@@ -24,5 +24,5 @@ pub(crate) fn by_slots(placement: &Placement, targets: &[CopyTarget]) -> Route {
 
 /// Restricts `route` to the keys that `is_wanted` accepts. Other keys have no target.
 pub(crate) fn only(route: Route, is_wanted: impl Fn(u32, &[u8]) -> bool + 'static) -> Route {
-    Rc::new(move |database, key| is_wanted(database, key).then(|| route(database, key))?)
+    Rc::new(move |database, key| if is_wanted(database, key) { route(database, key) } else { None })
 }

@@ -98,7 +98,7 @@ async fn vector_writes(conn: &mut ServerConn) -> Result<Option<String>, ServerEr
 pub(crate) enum Series {
     /// The driver waits for each one.
     Marker,
-    /// They are published periodically, and show the time of the changes.
+    /// Ticks are published periodically, and show the time of the changes.
     Tick,
 }
 
@@ -133,7 +133,7 @@ impl Markers {
         }
     }
 
-    /// The number that the marker of such a request has among the changes.
+    /// The number that a marker has among the changes, from the reply to the request of [`Self::request`].
     pub(crate) fn number(
         &self,
         conn: &ServerConn,
@@ -187,9 +187,9 @@ pub(crate) struct CopySource {
     pub(crate) version: ServerVersion,
     pub(crate) markers: Markers,
     last_marker: u64,
-    /// Its [`vector_writes`] when the copy began.
+    /// The [`vector_writes`] of the source when the copy began.
     vector_writes: Option<String>,
-    /// Its clock at an instant.
+    /// The time of the source in milliseconds, and the local instant at which it was asked.
     clock: (u64, Instant),
 }
 
@@ -223,8 +223,8 @@ impl CopySource {
         })
     }
 
-    /// Connects again if necessary. A server closes idle connections after its `timeout`. Another process may
-    /// lack the keys, so it is refused (INVARIANT M-10).
+    /// Connects again if necessary, because a server closes idle connections after its `timeout`. Fails if
+    /// another process answers, because that process may lack the keys (INVARIANT M-10).
     pub(crate) async fn keep_connected(&mut self) -> Result<(), ServerError> {
         if !self.conn.is_idle() {
             let mut conn = self.transfer.connect(&self.transfer.request.source).await?;
@@ -249,13 +249,13 @@ impl CopySource {
         self.markers.set(&mut self.conn, Series::Marker, number).await
     }
 
-    /// Its clock at an instant, in milliseconds since 1970.
+    /// The time of the source at a local instant, in milliseconds since 1970.
     pub(crate) fn time_at(&self, instant: Instant) -> u64 {
         let later = instant.saturating_duration_since(self.clock.1).as_millis();
         self.clock.0.saturating_add(u64::try_from(later).unwrap_or(u64::MAX))
     }
 
-    /// Whether it has executed changes that it may not have replicated.
+    /// Whether the source has executed VADD, which it may not have replicated.
     pub(crate) fn has_vector_writes(&self) -> bool {
         self.vector_writes.is_some()
     }
@@ -264,7 +264,8 @@ impl CopySource {
         Ok(vector_writes(&mut self.conn).await? != self.vector_writes)
     }
 
-    /// Fails if changes may be missing before its last marker: it has not replicated them, or has become a replica.
+    /// Fails if changes before the last marker may be missing: the source has not replicated them, or has
+    /// become a replica.
     pub(crate) async fn check(&mut self) -> Result<(), TransferError> {
         if self.has_new_vector_writes().await? {
             let reason = format!(

@@ -25,7 +25,7 @@ const MEMORY_BYTES_MAX: u64 = 32 << 20;
 /// Records are collected up to this size.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// A file takes this part of the limit. It is deleted when all its records are taken.
+/// Each file grows to the disk limit divided by this number. It is deleted when all its records are taken.
 const FILES_MAX: u64 = 64;
 
 /// Whole records.
@@ -36,7 +36,7 @@ enum Chunk {
         at: u64,
         len: usize,
     },
-    /// Its content follows later. The chunks after it wait.
+    /// A place for records that follow later. The chunks after it have to wait.
     Reserved,
 }
 
@@ -69,7 +69,7 @@ impl Spool {
         Self::one_of(1, directory)
     }
 
-    /// One of so many spools that share the memory.
+    /// Creates one of `count` spools that share the memory.
     pub(crate) fn one_of(count: usize, directory: PathBuf) -> Self {
         let memory_bytes_max = MEMORY_BYTES_MAX / count.max(1) as u64;
         Self { directory, memory_bytes_max, queue: RefCell::default(), changed: Notify::new() }
@@ -132,8 +132,8 @@ impl Spool {
         let (limit, file, at) = written.await??;
         let mut queue = self.queue.borrow_mut();
         queue.disk_bytes += len as u64;
-        (queue.disk_bytes_max, queue.file) =
-            (Some(limit), Some((Arc::clone(&file), at + len as u64)));
+        queue.disk_bytes_max = Some(limit);
+        queue.file = Some((Arc::clone(&file), at + len as u64));
         Ok(Chunk::Disk { file, at, len })
     }
 

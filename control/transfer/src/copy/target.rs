@@ -3,7 +3,7 @@
 //! All writes use one connection, which is never replaced. So a target that restarts ends the copy, and so does a newer
 //! driver (`leftovers.rs`). Other ways to lose keys of the copy show in INFO: evictions, flushes, and another role.
 //!
-//! The target may serve other slots. So the copy ends before it is full.
+//! The target may serve other slots, so the copy ends before the target is full.
 
 use std::mem::{replace, take};
 use std::time::Duration;
@@ -39,7 +39,7 @@ struct Posted {
     /// The requests, if they were sent in a transaction.
     queued: Option<Questions>,
     count: usize,
-    /// The last one asks for the memory.
+    /// Whether the last request is `INFO memory`.
     has_info: bool,
     copied: (u64, u64),
 }
@@ -52,20 +52,20 @@ pub(crate) struct CopyTarget {
     pub(crate) limit: KeyLimit,
     /// The requests that are not sent yet.
     pub(crate) requests: Questions,
-    /// They are sent in a transaction.
+    /// Whether `requests` are to be sent in a transaction.
     pub(crate) is_atomic: bool,
-    /// [`Self::try_transaction`] has succeeded.
+    /// Whether [`Self::try_transaction`] has found that the target permits transactions.
     pub(crate) has_transactions: bool,
-    /// The keys and bytes of the snapshot among them.
+    /// The keys and bytes of the snapshot among `requests`.
     pub(crate) copied: (u64, u64),
-    /// What the changes among them need.
+    /// The memory that the changes among `requests` need.
     pub(crate) growth: Growth,
     pub(crate) switch: SwitchMark,
     pub(crate) readers: ReadReplicas,
     /// The keys that a cache has evicted until the last check.
     pub(crate) evicted: u64,
     memory: ServerMemory,
-    /// Its evictions and its flushes before the copy.
+    /// The numbers of evictions and of flushes on the target before the copy.
     counts: Option<(u64, u64)>,
     checked_at: Instant,
     posted: Posted,
@@ -98,14 +98,15 @@ impl CopyTarget {
         target.check().await.map(|_| target)
     }
 
-    /// Finds out whether it permits MULTI and EXEC.
+    /// Finds out whether the target permits MULTI and EXEC.
     pub(crate) async fn try_transaction(&mut self) -> Result<(), ServerError> {
         let replies = self.conn.ask_all(&Questions::new("MULTI").in_transaction()).await?;
         self.has_transactions = replies.iter().all(|reply| reply.as_error().is_none());
         Ok(())
     }
 
-    /// Fails for a piece with a string for which it would close the connection. Repeating the copy cannot help then.
+    /// Fails if a piece has a string so long that the target would close the connection. Repeating the copy
+    /// cannot help then.
     pub(crate) fn check_length(&self, piece: &ValuePiece<'_>) -> Result<(), TransferError> {
         if !self.limit.is_exceeded_by(piece.request.len()) {
             return Ok(());
@@ -124,21 +125,21 @@ impl CopyTarget {
         )))
     }
 
-    /// Whether it may evict keys for those that come from outside.
+    /// Whether the target may evict keys to make room for the keys of an import or a load.
     pub(crate) fn is_cache(&self) -> bool {
         self.transfer.is_inbound
             && self.transfer.request.options.allow_eviction
             && self.memory.evicts
     }
 
-    /// Whether its memory must be checked before it gets further requests.
+    /// Whether the memory of the target must be checked before it gets further requests.
     pub(crate) fn may_fill_up(&self) -> bool {
         !self.is_cache()
             && memory::room_for_copy(self.memory)
                 .is_some_and(|room| self.growth.is_enough_for(room))
     }
 
-    /// Whether [`Self::post`] would check it first.
+    /// Whether [`Self::post`] would check the target first.
     pub(crate) fn needs_check(&self) -> bool {
         self.checked_at.elapsed() >= CHECK_PERIOD
     }
@@ -159,7 +160,7 @@ impl CopyTarget {
         if requests.count() == 0 {
             return Ok(());
         }
-        // For a moment, it has both the requests and their values.
+        // For a moment, the target holds both the requests and their values.
         let needed = take(&mut self.growth).named.saturating_add(2 * requests.bytes() as u64);
         if !self.is_cache() {
             memory::check_room(&self.transfer, self.memory, needed)?;
@@ -206,18 +207,20 @@ impl CopyTarget {
             Some(Value::Array(executed)) => Ok(executed),
             // Without a permission for MULTI, each request has been executed by itself.
             _ if replies.first().and_then(Value::as_error).is_some() => Ok(replies.split_off(1)),
-            // It has refused a request, and so executed none. The keys of the others need no repair.
+            // The target has refused a request, and so executed none. They are sent again without a
+            // transaction, so that the keys of the other requests need no repair.
             _ => self.conn.ask_all(requests).await,
         }
     }
 
-    /// Accepts the flushes and evictions so far. It has no keys of the copy yet.
+    /// Accepts the flushes and evictions so far. Call it while the target has no keys of the copy yet.
     pub(crate) async fn begin(&mut self) -> Result<(), TransferError> {
         self.counts = None;
         self.check().await.map(drop)
     }
 
-    /// Gives it the current libraries of the source. Neither the snapshot nor the changes are used for them.
+    /// Gives the target the current function libraries of the source. They are read from the source, not from
+    /// the snapshot or the changes.
     pub(crate) async fn copy_functions(
         &mut self,
         source: &mut ServerConn,
@@ -228,7 +231,7 @@ impl CopyTarget {
         Ok(())
     }
 
-    /// Fails if it may have lost keys of the copy. Returns its INFO.
+    /// Fails if the target may have lost keys of the copy. Returns its INFO.
     pub(crate) async fn check(&mut self) -> Result<String, TransferError> {
         let mut questions = Questions::new("INFO");
         for section in ["memory", "stats", "replication", "commandstats"] {

@@ -40,7 +40,7 @@ const BATCH_KEYS: usize = 1000;
 const BATCH_BYTES: u64 = 1 << 20;
 const REST_FACTOR: u32 = 20;
 
-/// A server closes idle connections.
+/// How often an idle connection is pinged, so that the server does not close it.
 const PING_PERIOD: Duration = Duration::from_millis(500);
 
 /// The limit for a message, which has all names of one turn of the server.
@@ -51,11 +51,11 @@ const MESSAGE_BYTES_MAX: usize = REPORTED_BYTES_MAX;
 struct Reports {
     names: RefCell<BTreeSet<Vec<u8>>>,
     bytes: Cell<usize>,
-    /// When the oldest of them has arrived.
+    /// When the oldest report in `names` has arrived.
     since: Cell<Option<Instant>>,
     /// How many pings have been asked for.
     pings_wanted: Cell<u64>,
-    /// How many of them the source has answered.
+    /// How many pings the source has answered.
     pings_answered: Cell<u64>,
     error: RefCell<Option<String>>,
     for_reader: Notify,
@@ -66,7 +66,7 @@ struct Reports {
 /// tracking reports it. Its task ends when it is dropped.
 #[derive(Default)]
 pub(super) struct ScanFeed {
-    /// `None`: the source has no tracking either.
+    /// The keys that tracking has reported. `None` if the source has no tracking either.
     reports: Option<Rc<Reports>>,
     /// The databases that have ever had keys.
     databases: BTreeSet<u32>,
@@ -74,11 +74,11 @@ pub(super) struct ScanFeed {
     module_types: BTreeSet<String>,
     /// Large keys that were read lately, and when they may be read again.
     resting: BTreeMap<Vec<u8>, Instant>,
-    /// Those of them that have changed since, and when.
+    /// The resting keys that have changed since they were read, and when.
     deferred: BTreeMap<Vec<u8>, Instant>,
     /// When the oldest change of the current round was reported.
     round_since: Option<Instant>,
-    /// That of the source when keys were read last.
+    /// The position of the source when keys were read last.
     pub(super) position: Option<StreamPosition>,
     tasks: JoinSet<()>,
 }
@@ -218,7 +218,8 @@ impl Follower {
         Ok(self.scan.insert(scan).reports.is_some())
     }
 
-    /// A source gets a new replication id when it begins or ends to keep a backlog. `info` is its `INFO replication`.
+    /// Updates the position if the source has a new replication id, which it gets when it begins or stops
+    /// keeping a backlog. `info` is its `INFO replication`.
     pub(crate) fn note_history(&mut self, info: &str) {
         let Some((scan, now)) = self.scan.as_mut().zip(position_in(info)) else { return };
         if scan.position.as_ref().is_none_or(|old| old.history != now.history) {
@@ -242,7 +243,7 @@ impl Follower {
         if self.scan.as_ref().is_none_or(|scan| scan.reports.is_none()) {
             return Ok(());
         }
-        // The first value of a type may be among these.
+        // The reported keys come first, because they may include the first value of a module type.
         self.copy_reported(true).await?;
         let of_modules =
             Vec::from_iter(self.scan.iter().flat_map(|scan| scan.module_types.clone()));
@@ -302,7 +303,9 @@ impl Follower {
                 self.copy_keys(database, names.to_vec(), false).await?;
             }
         }
-        self.scan.iter_mut().for_each(|scan| scan.round_since = None);
+        if let Some(scan) = &mut self.scan {
+            scan.round_since = None;
+        }
         self.flush().await
     }
 
@@ -350,7 +353,8 @@ impl Follower {
         Ok(())
     }
 
-    /// `huge`: the reply for this one may be too large, or too late.
+    /// Reads some keys with DUMP, and writes them. `huge` is the key whose reply may be too large or too
+    /// late; an error names it.
     async fn copy_batch(
         &mut self,
         keys: Vec<KeyId>,

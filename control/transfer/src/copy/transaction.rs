@@ -1,7 +1,7 @@
-//! Applies a transaction of the source so that the readers of a target do not see its middle .
+//! Applies a transaction of the source so that the readers of a target do not see a state in its middle.
 //!
-//! Each target executes its part at once. A key with a change that cannot be repeated gets none of the others either: it keeps
-//! its old value until it is copied again.
+//! Each target executes its part at once. If one change of a key cannot be repeated, its other changes are
+//! left out, too: the key keeps its old value until it is copied again.
 //!
 //! Bounds: after [`BYTES_MAX`], the rest of a transaction is applied like other changes.
 

@@ -33,13 +33,14 @@ pub(crate) struct ValueWriter {
     converted: Converted,
     /// The last request. It becomes a record when it is known whether the value ends with it.
     request: Vec<u8>,
-    /// The command, the encoded arguments and their number of a request that collects elements.
+    /// For the request that is collecting elements: its command, its encoded arguments, and their number.
     command: &'static [u8],
     elements: Vec<u8>,
     count: usize,
     /// The fields among these elements that expire.
     deadlines: Vec<(Vec<u8>, u64)>,
-    /// Each deadline of a field gets a request, and the metadata of keys is left out, of which the load has warned.
+    /// Whether the values are for a load. Then each deadline of a field gets its own request, and the
+    /// metadata of keys is left out, about which the load has warned.
     pub(crate) is_for_load: bool,
 }
 
@@ -217,7 +218,9 @@ pub(crate) fn requests_for(
     let mut requests = Vec::new();
     let mut rest = records.as_slice();
     while let Ok((CopyRecord::Value(piece), len)) = CopyRecord::decode(rest) {
-        requests.extend(Some(piece.request.to_vec()).filter(|request| !request.is_empty()));
+        if !piece.request.is_empty() {
+            requests.push(piece.request.to_vec());
+        }
         rest = rest.get(len..).unwrap_or_default();
     }
     Ok(requests)

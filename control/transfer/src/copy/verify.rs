@@ -33,9 +33,10 @@ pub(crate) const SMALL_BYTES_MAX: u64 = BYTES_MAX / 64;
 /// How much of a key is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Depth {
-    /// Whether it expires. Above so many bytes, only its length.
+    /// The content of a key up to this many bytes, and only the length of a larger key. Deadlines are not
+    /// compared.
     Quick(u64),
-    /// Everything, whatever its size: `compare/details.rs`.
+    /// Everything, whatever its size: see `shared/compare/details.rs`.
     Full,
 }
 
@@ -43,9 +44,9 @@ pub(crate) enum Depth {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Equal,
-    /// Its content cannot be read.
+    /// Both sides have the same type, and the content cannot be read.
     EqualInType,
-    /// It has changed, or may have expired.
+    /// The key has changed during the comparison, or may have expired.
     Undecided,
     Missing,
     Changed,
@@ -55,11 +56,11 @@ pub(crate) enum Verdict {
 /// Keys of one database and one target.
 #[derive(Default)]
 struct ComparedKeys {
-    /// Their contents are read at once.
+    /// The keys whose contents are read at once.
     small: Vec<Vec<u8>>,
-    /// Their lengths are compared, or their details.
+    /// The keys of which only the lengths are compared, or the details page by page.
     large: Vec<Vec<u8>>,
-    /// Those of the small ones whose contents cannot be read.
+    /// The keys in `small` whose contents cannot be read.
     opaque: BTreeSet<Vec<u8>>,
 }
 
@@ -68,7 +69,8 @@ impl ComparedKeys {
         self.small.iter().chain(&self.large)
     }
 
-    /// The time to live of each key, and a number for its value. `None`: it is missing.
+    /// The time to live of each key, and a fingerprint of its value. The fingerprint is `None` for a missing
+    /// key.
     async fn read(
         &self,
         conn: &mut ServerConn,
@@ -234,18 +236,21 @@ impl Follower {
                 (Some(expected), Some(found)) => expected.abs_diff(found) > uncertain_ms,
                 (expected, found) => expected != found,
             };
-            let verdict = match () {
-                () if watched.get(&key) != Some(&false)
-                    || self.replay.suspects.get(&key).is_some() =>
-                {
-                    Verdict::Undecided
-                }
-                () if found.1 != expected.1 && may_have_expired => Verdict::Undecided,
-                () if found.1.is_none() && expected.1.is_some() => Verdict::Missing,
-                () if depth == Depth::Full && has_other_deadline => Verdict::OtherDeadline,
-                () if found.1 != expected.1 => Verdict::Changed,
-                () if keys.opaque.contains(name) => Verdict::EqualInType,
-                () => Verdict::Equal,
+            let is_unsettled =
+                watched.get(&key) != Some(&false) || self.replay.suspects.get(&key).is_some();
+            let has_other_value = found.1 != expected.1;
+            let verdict = if is_unsettled || (has_other_value && may_have_expired) {
+                Verdict::Undecided
+            } else if found.1.is_none() && expected.1.is_some() {
+                Verdict::Missing
+            } else if depth == Depth::Full && has_other_deadline {
+                Verdict::OtherDeadline
+            } else if has_other_value {
+                Verdict::Changed
+            } else if keys.opaque.contains(name) {
+                Verdict::EqualInType
+            } else {
+                Verdict::Equal
             };
             (key, verdict)
         });

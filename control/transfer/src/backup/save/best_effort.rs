@@ -16,8 +16,9 @@ use crate::request::TransferContext;
 impl KeySave {
     /// Saves as many of these groups as possible in an empty directory.
     ///
-    /// `confirm` runs when all have forked. It fails if slots have changed their group since `reachable`, because their keys
-    /// may then be in no snapshot. It returns the time in milliseconds since 1970, and the facts of the product.
+    /// `confirm` runs when all primaries have forked. It must fail if slots have changed their group since
+    /// `reachable` was read, because their keys may then be in no snapshot. It returns the time in
+    /// milliseconds since 1970, and the facts of the product.
     ///
     /// # Errors
     /// No group can be saved, or the files cannot be written.

@@ -34,15 +34,10 @@ impl LoadWriter {
         let positions = key_positions(args)
             .unwrap_or_else(|| change.keys.iter().filter_map(first_of).collect());
         let field_deadline = self.field_deadline(args, Place::Staged(*stage));
-        let mut words = Vec::from_iter(args.iter().enumerate().map(|(index, word)| {
-            match index {
-                2 if let Some(time) = &field_deadline => time.as_bytes(),
-                _ => positions
-                    .contains(&index)
-                    .then(|| staged(word))
-                    .flatten()
-                    .map_or(word, Vec::as_slice),
-            }
+        let mut words = Vec::from_iter(args.iter().enumerate().map(|(index, word)| match index {
+            2 if let Some(time) = &field_deadline => time.as_bytes(),
+            _ if positions.contains(&index) => staged(word).map_or(word, Vec::as_slice),
+            _ => word,
         }));
         // Only a primary may send this option together with an id.
         if change.command == "xadd"

@@ -28,12 +28,12 @@ pub type RunIds = BTreeMap<String, String>;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SwitchMark {
     run_id: String,
-    /// Its replication id and its offset. `None` before the switch.
+    /// The replication id and the offset of the target at the switch. `None` before the switch.
     position: Option<(String, u64)>,
 }
 
 impl SwitchMark {
-    /// Of the process with this INFO, before the switch.
+    /// The mark before the switch, for the process with this INFO.
     pub(in crate::copy) fn of_process(info: &str) -> Self {
         Self { run_id: info_field(info, "run_id").unwrap_or_default().to_owned(), position: None }
     }
@@ -84,7 +84,8 @@ impl KeyTransfer {
 }
 
 impl Leftovers {
-    /// Why the keys must not be deleted. Without a `switch`, they are an unfinished copy, or an earlier version has left them.
+    /// Returns why the leftovers must not be deleted, or `None` if they may be. Without a `switch`, they are
+    /// an unfinished copy, or an earlier version has left them.
     ///
     /// # Errors
     /// A server does not answer or refuses a request.

@@ -20,27 +20,30 @@ use crate::copy::changes::{Change, Effect};
 use crate::copy::expiry::{Expiring, ExpiringKeys, SuspectParts, Suspicion, ValuePart};
 use crate::server::Questions;
 
-/// A change and its replies: PTTL for some keys, HPTTL if it has fields, its own ones, and EXISTS.
+/// A change whose replies are expected, in this order: PTTL for some keys, HPTTL if it has fields, the
+/// replies to the change itself, and EXISTS.
 pub(super) struct AwaitedChange {
     pub(super) change: Change<'static>,
     /// The indexes of the keys for PTTL.
     checked: Vec<usize>,
     /// The index of the key for EXISTS.
     emptied: Option<usize>,
-    /// 0: it is not replayed.
+    /// The number of expected replies. 0 if the change is not replayed.
     pub(super) replies: usize,
-    /// Its time to live may have begun much earlier on the source.
+    /// Whether the time to live of the change may have begun much earlier on the source.
     pub(super) has_late_deadline: bool,
 }
 
 impl AwaitedChange {
-    /// `expiring` does not have the deadlines of this change yet.
+    /// Chooses the checks for a change. Call it before the deadlines of this change are added to `expiring`.
     pub(super) fn new(mut change: Change<'static>, expiring: &ExpiringKeys) -> Self {
         let mut checked = Vec::new();
         let mut emptied = None;
         for (index, (key, _)) in change.keys.iter().enumerate() {
             if key.0 == change.database && expiring.contains(Expiring::Key, key) {
-                checked.extend((!change.replaces(index)).then_some(index));
+                if !change.replaces(index) {
+                    checked.push(index);
+                }
                 // The target may have expired the other fields of a hash.
                 if change.may_remove(index) && !expiring.contains(Expiring::Fields, key) {
                     emptied = Some(index);
@@ -68,12 +71,15 @@ impl AwaitedChange {
             requests.push(&Vec::from_iter(head.chain(fields.iter().map(Vec::as_slice))));
         }
         write(requests);
-        self.emptied.inspect(|index| requests.push(&[b"EXISTS", name(*index)]));
+        if let Some(index) = self.emptied {
+            requests.push(&[b"EXISTS", name(index)]);
+        }
         self.replies = requests.count() - before;
     }
 }
 
-/// For a reply to PTTL. -1: it has no deadline. -2: it is missing.
+/// Whether a key or a field may have expired, by the reply to PTTL or HPTTL: -1 means that it has no
+/// deadline, and -2 that it is missing.
 fn may_have_expired(ttl: &Value, elapsed_ms: i64) -> bool {
     ttl.as_integer().is_none_or(|ttl| ttl != -1 && ttl <= elapsed_ms)
 }
@@ -83,7 +89,7 @@ impl Replay {
     pub(super) fn examine(&mut self, awaited: &AwaitedChange, replies: &[Value], elapsed_ms: i64) {
         let change = &awaited.change;
         let is_refused = replies.iter().any(|reply| reply.as_error().is_some());
-        // A change of fields concerns only these, even if the target refuses it.
+        // A change of fields only makes its fields suspects, even if the target refuses it.
         let doubt = if replies.is_empty() || (is_refused && change.fields.is_empty()) {
             Some((0, None))
         } else {
