@@ -1,11 +1,11 @@
 //! Refuses transfers that would lose keys or make them unusable. All drivers use these checks.
 //!
-//! | when                     | function                            | what                                              |
-//! |--------------------------|-------------------------------------|---------------------------------------------------|
-//! | a migration is requested | [`check_clients`], [`check_request`] | scripts; servers, databases, memory, format      |
-//! | before slots are locked  | [`check_batch`]                     | the same without scripts, and a trial `MIGRATE`   |
-//! | it is cancelled          | [`rollback_refusal`]                | the way back                                      |
-//! | a rollback fails         | [`reason_to_turn`]                  | whether only the other direction is possible      |
+//! | when                     | function                             | what                                                    |
+//! |--------------------------|--------------------------------------|---------------------------------------------------------|
+//! | a migration is requested | [`check_clients`], [`check_request`] | scripts; servers, databases, memory, format             |
+//! | before slots are locked  | [`check_batch`]                      | servers, databases, memory, format, and a trial MIGRATE |
+//! | a migration is cancelled | [`rollback_refusal`]                 | the way back                                            |
+//! | a rollback fails         | [`reason_to_turn`]                   | whether only the other direction is possible            |
 //!
 //! | file                 | content                                                      |
 //! |----------------------|--------------------------------------------------------------|
@@ -54,8 +54,8 @@ const DATABASES: u32 = 16;
 /// Checks that the clients of these proxies allow the transfers. `is_ready`: see [`crate::is_ready`].
 ///
 /// # Errors
-/// They use scripts, and keys would move one by one, or leave the only server without the verdict `ready`. Or they use
-/// search indexes that would not follow their keys.
+/// Clients use scripts, and keys would move one by one, or would leave the only server without the verdict
+/// `ready`. Or clients use search indexes that would not follow their keys.
 pub async fn check_clients(
     transfers: &[KeyTransfer],
     proxies: &[ReadinessReport],
@@ -132,10 +132,11 @@ async fn check_indexes(transfer: &KeyTransfer) -> Result<(), TransferError> {
     Err(TransferError::Unfit { text })
 }
 
-/// Refuses a move that is known to break a script. `slots`: how many move. `targets`: to how many servers.
+/// Refuses a move that is known to break a script. `slots` is the number of slots that move, and `targets`
+/// the number of servers that receive them.
 ///
 /// # Errors
-/// The reason, and the way on.
+/// The move would break a script. The text gives the reason, and says what to do.
 pub fn check_scripts(
     slots: usize,
     targets: usize,
@@ -180,7 +181,8 @@ pub async fn check_request(
         let (mut source, mut target) = transfer.connect_both().await?;
         check_databases(&mut source, &mut target, selectable.unwrap_or(0)).await?;
     }
-    // ORDER: before a trial key is written, for which a full target would evict another key.
+    // ORDER: the memory is checked before a trial key is written, because a full target would evict another
+    // key for it.
     memory::check_fit(transfers, Some(ESTIMATE_TIME)).await?;
     for transfer in stock {
         let (mut source, mut target) = transfer.connect_both().await?;
@@ -207,7 +209,7 @@ pub(crate) async fn check_databases(
             target.addr()
         )));
     }
-    // The databases from `low` to `high` may be the first one that the target lacks.
+    // A binary search: the first database that the target lacks is between `low` and `high`.
     let mut low = 1;
     let mut high = selectable;
     while low < high {
@@ -245,7 +247,8 @@ pub(crate) async fn refusal_of(
     }
 }
 
-/// Checks both servers right before the slots are locked. No keys may move in the opposite direction.
+/// Checks both servers right before the slots are locked. Call it only while no keys move in the opposite
+/// direction, because servers that send MIGRATE to each other block each other.
 pub async fn check_batch(transfer: &KeyTransfer) -> Result<Method, TransferError> {
     let method = prepare::check_servers(transfer).await?;
     memory::check_fit(slice::from_ref(transfer), None).await?;
@@ -256,7 +259,8 @@ pub async fn check_batch(transfer: &KeyTransfer) -> Result<Method, TransferError
     Ok(method)
 }
 
-/// Moves a trial key. No keys may move in the opposite direction.
+/// Moves a trial key. Call it only while no keys move in the opposite direction, because servers that send
+/// MIGRATE to each other block each other.
 pub async fn check_migrate(transfer: &KeyTransfer, method: Method) -> Result<(), TransferError> {
     if method == Method::Migrate {
         let (mut source, mut target) = transfer.connect_both().await?;
@@ -318,7 +322,7 @@ async fn method_back(transfer: &KeyTransfer) -> Result<Method, ServerError> {
     prepare::method_back(&mut source, transfer).await
 }
 
-/// The text of the condition that a check has found to be missing.
+/// Runs a check, and returns its text if it fails with [`TransferError::Unfit`] within [`TURN_TIMEOUT`].
 async fn unfit(check: impl Future<Output = Result<(), TransferError>>) -> Option<String> {
     match timeout(TURN_TIMEOUT, check).await {
         Ok(Err(TransferError::Unfit { text })) => Some(text),

@@ -1,13 +1,15 @@
 //! Whether the replicas of a primary have its changes: the keys that a target has received, or a source has deleted.
 //!
-//! Without this, keys that the target has received in its last moment would be lost with it, however old they are:
-//! the source has deleted them already. And the replica of a source would take over with keys of slots that have left.
+//! Without this confirmation, a failover of the target would lose the keys that it has received last, however
+//! old they are: the source has deleted them already. And the replica of a source would take over with keys
+//! of slots that have left.
 //!
 //! WAIT is not sufficient, because it also counts replicas that cannot take over, such as one for backups. So the offset of a
 //! candidate is compared, too.
 //!
-//! A transfer does not continue without a candidate that is missing, because it may return and take over at any time. It waits,
-//! without a lock, until the driver stops it or removes the candidate, and reports why.
+//! A transfer does not continue without a candidate that is missing, because that candidate may return and
+//! take over at any time. The transfer waits, without a lock, until the driver stops it or removes the
+//! candidate, and reports why it waits.
 //!
 //! Invariants: O-3 keys that have moved are only deleted with a [`Replicated`], which only [`AwaitedReplicas::confirm`] creates.
 
@@ -34,7 +36,7 @@ const WAIT_MS: &[u8] = b"200";
 /// The time limit for the answer of a replica.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A longer wait is reported.
+/// A wait for replicas is reported after this time.
 const REPORTED_AFTER: Duration = Duration::from_secs(1);
 
 /// The longest pause between two comparisons.
@@ -46,47 +48,49 @@ pub type Confirmation<'d> = Pin<Box<dyn Future<Output = Result<(), String>> + 'd
 /// The proof that a failover keeps the changes of a primary so far.
 pub struct Replicated(());
 
-/// Why there is no such proof yet.
+/// Why there is no [`Replicated`] proof yet.
 pub(crate) struct Unconfirmed {
     pub(crate) reason: String,
     state: State,
 }
 
-/// The replicas of a primary that its driver knows. If it names none, one connected replica has to confirm, if there is any.
+/// The replicas of a primary that the driver knows. If the driver names none, one connected replica has to
+/// confirm, if there is any.
 #[derive(Default)]
 pub struct AwaitedReplicas<'d> {
-    /// One of these needs the changes.
+    /// The replicas that may take over. One of them needs the changes.
     pub candidates: Option<Rc<Replicas>>,
-    /// With durable writes, the whole in-sync set needs them. It does nothing until it is awaited.
+    /// With durable writes, the whole in-sync set needs the changes. This future does nothing until it is
+    /// awaited.
     pub in_sync: Option<Confirmation<'d>>,
-    /// Proxies read from these. `None`: they may read from all.
+    /// The replicas from which proxies read. `None` if they may read from all.
     pub readers: Option<Vec<BackendAddr>>,
 }
 
-/// Which server of a move.
+/// One of the two servers of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// It deletes keys.
+    /// The server that deletes the keys.
     Source,
-    /// It receives them.
+    /// The server that receives the keys.
     Target,
 }
 
 /// The replicas of a group. The driver keeps this for all transfers from and to the group.
 #[derive(Default)]
 pub struct Replicas {
-    /// Those that the driver may promote.
+    /// The replicas that the driver may promote.
     candidates: RefCell<Vec<BackendAddr>>,
-    /// The connection to the one that has confirmed the last changes.
+    /// The connection to the replica that has confirmed the last changes.
     last: Cell<Option<ServerConn>>,
 }
 
 /// The state of a candidate. The best one of a group counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum State {
-    /// It has the priority 0, or is not a replica.
+    /// The candidate has the priority 0, or is not a replica.
     Excluded,
-    /// It does not answer, or is not connected to the primary.
+    /// The candidate does not answer, or is not connected to the primary.
     Missing,
     Behind,
     Complete,
@@ -97,7 +101,7 @@ impl AwaitedReplicas<'_> {
         self.candidates.is_some() || self.in_sync.is_some()
     }
 
-    /// Asks once whether they have all that the primary had at its INFO `goal`.
+    /// Asks once whether the replicas have everything that the primary had when it returned the INFO `goal`.
     pub(crate) async fn confirm(
         self,
         primary: &mut ServerConn,
@@ -122,7 +126,8 @@ impl AwaitedReplicas<'_> {
     }
 }
 
-/// Asks until the replicas have all that a primary has now, or `keeps_waiting` refuses a time with its reason.
+/// Asks repeatedly until the replicas have everything that a primary has now, or until `keeps_waiting`
+/// returns false. That function receives the time so far and the reason for the wait.
 pub(crate) async fn await_replicas<'d>(
     primary: &mut ServerConn,
     context: &TransferContext,
@@ -133,7 +138,8 @@ pub(crate) async fn await_replicas<'d>(
     let mut goal = primary.info("replication").await?;
     let were_named = awaited().are_named();
     if info_field(&goal, "connected_slaves") != Some("0") {
-        // WAIT is about the last command of its connection that was replicated. PUBLISH is, and changes nothing.
+        // WAIT refers to the last replicated command of its connection. PUBLISH is replicated, and changes
+        // nothing.
         primary.expect(&[b"PUBLISH", b"keyway:moved", b""]).await?;
         primary.expect(&[b"WAIT", b"1", WAIT_MS]).await?;
     }
@@ -154,7 +160,7 @@ pub(crate) async fn await_replicas<'d>(
 }
 
 impl Replicated {
-    /// For a defect that the simulation must find.
+    /// A proof without a confirmation, for a defect that the simulation must find.
     #[cfg(feature = "sim")]
     pub(crate) fn forged() -> Self {
         Self(())
@@ -202,7 +208,8 @@ impl Replicas {
     }
 }
 
-/// The replicas of a target that serve reads. Each needs the copy before the switch, or it would deny that old keys exist.
+/// The replicas of a target that serve reads. Each needs the copy before the switch, or it would tell clients
+/// that existing keys are missing.
 #[derive(Default)]
 pub(crate) struct ReadReplicas {
     /// The INFO of the target when it had caught up.
@@ -210,7 +217,7 @@ pub(crate) struct ReadReplicas {
 }
 
 impl ReadReplicas {
-    /// Why the switch has to wait for one of them.
+    /// Why the switch has to wait for a replica that serves reads, if it has to.
     pub(crate) async fn awaited(
         &mut self,
         primary: &mut ServerConn,
@@ -231,7 +238,7 @@ impl ReadReplicas {
             let asked = async { context.connect_unfenced(&addr).await?.info("replication").await };
             let state = match timeout(REPLICA_TIMEOUT, asked).await {
                 Ok(Ok(own)) if check_replica(&own).is_ok() => progress_of(&own, &self.goal),
-                // Proxies do not read from it before its next synchronization.
+                // Proxies do not read from this replica before its next synchronization.
                 Ok(_) => State::Excluded,
                 Err(_) => State::Missing,
             };
@@ -276,7 +283,8 @@ impl KeyTransfer {
         Ok(self.await_replicas(&mut source, Side::Source).await?.is_some())
     }
 
-    /// Waits for the replicas of one of its servers, and reports a long wait. `None`: the transfer must stop before.
+    /// Waits for the replicas of the source or the target, and reports a long wait. Returns `None` if the
+    /// transfer must stop before they confirm.
     pub(crate) async fn await_replicas(
         &self,
         primary: &mut ServerConn,

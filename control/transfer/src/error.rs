@@ -49,7 +49,7 @@ pub(crate) fn named(database: u32, name: &[u8]) -> String {
 /// A number of keys, with texts for the first ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedKeys {
-    /// All of them.
+    /// The number of keys, including those without an example.
     pub count: u64,
     examples: Vec<String>,
 }

@@ -14,8 +14,8 @@
 //! | `finish.rs`  | takes the last changes if the sources have stopped changing   |
 //! | `warnings.rs`| what is left out, and what may harm a source                  |
 //!
-//! Each primary has a [`Follower`]. What it cannot follow ends the import, and the driver begins a new one: a flush, a failover,
-//! a resharding. Sources are only read (INVARIANT M-9).
+//! Each primary has a [`Follower`]. An event that it cannot follow, such as a flush, a failover or a
+//! resharding, ends the import, and the driver begins a new one. Sources are only read (INVARIANT M-9).
 //!
 //! Bounds: the followers share the memory of one copy. Each has one connection to each group.
 
@@ -60,7 +60,7 @@ use crate::server::scan::Scan;
 use crate::server::{ANSWER_TIMEOUT, ServerConn, ServerError};
 use crate::shared::functions::libraries;
 
-/// The pause between two rounds, and the longest one.
+/// The shortest and the longest pause between two rounds.
 const ROUND_PAUSE: Duration = Duration::from_millis(5);
 const IDLE_PAUSE: Duration = Duration::from_millis(250);
 
@@ -91,7 +91,7 @@ impl ImportTargets {
         Ok(Self(all))
     }
 
-    /// The keys of all groups.
+    /// The number of keys in all groups.
     ///
     /// # Errors
     /// A primary does not answer.
@@ -122,7 +122,7 @@ async fn clear(conn: &mut ServerConn, context: &TransferContext) -> Result<(), S
     if conn.databases().await?.is_empty() {
         return Ok(());
     }
-    // It may be old or forbidden. The scan finds what is left.
+    // FLUSHALL may be forbidden, or the server may be too old for ASYNC. The scan deletes what is left.
     conn.ask(&[b"FLUSHALL", b"ASYNC"], ANSWER_TIMEOUT).await?;
     for database in conn.databases().await? {
         conn.select(database).await?;
@@ -188,7 +188,7 @@ impl KeyImport {
                 check_pair(origin, &mut source.conn, conn).await?;
             }
             let info = source.conn.info("memory").await?;
-            // If it does not tell its size, the groups are only checked while they fill.
+            // If the source does not report its size, the groups are only checked while they fill.
             bytes += number(&info, "used_memory_dataset").unwrap_or(0);
             let mut route = route::by_slots(&origins.context.placement, &copies);
             if let Some(slots) = origin.cluster.as_ref().map(|view| view.slots_of(&origin.addr)) {
@@ -228,7 +228,7 @@ impl KeyImport {
         self.sources.iter().flat_map(|source| source.warnings.clone()).collect()
     }
 
-    /// What the keys of the groups come from.
+    /// The processes and histories from which the keys of the groups come.
     #[must_use]
     pub fn followed(&self) -> Vec<FollowedSource> {
         let of_source = |Source { follower, origin, .. }: &Source| {
@@ -239,10 +239,10 @@ impl KeyImport {
         self.sources.iter().map(of_source).collect()
     }
 
-    /// Fails unless the sources are still the processes that were found.
+    /// Checks that the sources are still the processes that were found.
     ///
     /// # Errors
-    /// In that case.
+    /// A source has restarted, was replaced or resharded, or does not answer.
     pub async fn check_sources(&mut self) -> Result<(), TransferError> {
         for Source { follower, origin, .. } in &mut self.sources {
             follower.source.keep_connected().await?;
@@ -261,7 +261,7 @@ impl KeyImport {
             for target in &mut source.follower.replay.targets {
                 if index == 0 {
                     for name in &extra {
-                        // It fails if only another group has it.
+                        // This request fails if only another group has the library, so its reply is ignored.
                         let request: &[&[u8]] = &[b"FUNCTION", b"DELETE", name.as_bytes()];
                         target.conn.ask(request, ANSWER_TIMEOUT).await?;
                     }
@@ -332,7 +332,7 @@ impl KeyImport {
         Some(format!("{database}:{:.200}", key_text(name)))
     }
 
-    /// The keys of the groups.
+    /// The number of keys in all groups.
     ///
     /// # Errors
     /// A primary does not answer.
@@ -364,7 +364,8 @@ impl KeyImport {
         Ok(())
     }
 
-    /// Whether the given addresses lead to other primaries now. For the time of an outage.
+    /// Whether the given addresses now lead to other primaries than those that are followed. This is meant
+    /// for the time of an outage.
     #[must_use]
     pub fn is_replaced_by(&self, origins: &Origins) -> bool {
         let own = self.sources.iter().map(|source| (&source.origin.addr, &source.origin.run_id));
@@ -373,7 +374,7 @@ impl KeyImport {
 }
 
 impl Source {
-    /// Chooses the feed.
+    /// Chooses the feed for a source, and collects the warnings about it.
     async fn new(
         mut follower: Follower,
         origin: origins::Origin,
@@ -410,7 +411,7 @@ impl Source {
         self.follower.replay.targets.iter().any(|target| target.evicted > 0)
     }
 
-    /// Whether it can have changes that neither its feed nor its statistics show.
+    /// Whether the source can have changes that neither its feed nor its statistics show.
     fn may_change_unseen(&self) -> bool {
         self.feed == ImportFeed::None || self.swaps == CommandCalls::Unknown
     }
@@ -460,7 +461,8 @@ async fn check_pair(
     check_clocks(source, target).await
 }
 
-/// Keys of an earlier attempt do not count, because they are deleted first.
+/// Fails if `bytes` do not fit into a target. The keys of an earlier attempt do not count, because they are
+/// deleted first.
 async fn check_fit(
     target: &mut ServerConn,
     bytes: u64,
@@ -490,7 +492,7 @@ fn number(info: &str, name: &str) -> Option<u64> {
     info_field(info, name)?.parse().ok()
 }
 
-/// An address that a server has announced. It has the scheme of the one that was asked.
+/// An address that a server has announced, with the scheme of the address that was asked.
 fn announced(host: &str, port: &str, asked: &BackendAddr) -> Option<BackendAddr> {
     let host = if host.is_empty() { asked.host() } else { host };
     let text = if host.contains(':') && !host.starts_with('[') {

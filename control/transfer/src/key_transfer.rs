@@ -42,7 +42,7 @@ pub struct KeyTransfer {
     pub(crate) is_inbound: bool,
     /// The slots are copied.
     pub(crate) is_copy: bool,
-    /// Why they are not, although the options allow it.
+    /// Why the slots are not copied, although the options allow it.
     pub(crate) copy_refusal: Option<String>,
 }
 
@@ -95,7 +95,7 @@ impl KeyTransfer {
         Ok(Self { is_inbound: true, ..Self::new(request, context.clone(), observer) })
     }
 
-    /// What its keys do, for errors.
+    /// The verb for what the keys of this transfer do, as used in errors.
     pub(crate) fn verb(&self) -> &'static str {
         if self.is_inbound { "be written" } else { "move" }
     }

@@ -37,7 +37,8 @@ pub trait TransferObserver {
     /// Stray keys were deleted on the target.
     fn deleted(&self, _keys: u64) {}
 
-    /// The source begins or ends to send a key of about this size for a measurement. That blocks it like a migration.
+    /// The source begins or finishes sending a key of about this size for a measurement, which blocks it like
+    /// a migration.
     fn measures(&self, _source: &BackendAddr, _bytes: u64, _is_over: bool) {}
 
     /// A key was compared after it had moved.
@@ -51,7 +52,7 @@ pub enum ComparedKey {
     Equal,
     /// They differ. A client may have written to the key after it had moved.
     Changed,
-    /// The target does not have it. A client may have deleted it.
+    /// The target does not have the key. A client may have deleted it.
     Missing,
 }
 

@@ -5,13 +5,14 @@
 //!                                                            └─ an error ─► move back ─► the old rules
 //! ```
 //!
-//! While rules are [pending](routing::placement), no client uses these keys, and each is on its old server, its new one or both. So
-//! the stored rules are all the state there is: after a crash, [`RuleChange::resume`] searches again.
+//! While rules are [pending](routing::placement), no client uses the keys that get another server, and each
+//! of them is on its old server, its new one or both. So the stored rules are all the state there is: after a
+//! crash, [`RuleChange::resume`] searches again.
 //!
 //! | file              | content                                   |
 //! |-------------------|-------------------------------------------|
 //! | `search.rs`       | finds the keys that are on a wrong server |
-//! | `moving.rs`       | checks and moves them                     |
+//! | `moving.rs`       | checks and moves such keys                |
 //! | `advice.rs`       | suggests rules; `traffic.rs`              |
 //! | `fullest_slot.rs` | finds a slot with many keys               |
 
@@ -52,7 +53,8 @@ const UPDATES_MS: u64 = 100;
 /// A longer expected wait needs a confirmation.
 const WAIT_MS_MAX: u64 = 30_000;
 
-/// So do new joins that gather spread keys, if they move at least so many into one slot, and such a part of all.
+/// New joins need a confirmation if they gather spread keys: if they move at least [`GATHERED_KEYS_MIN`] keys
+/// into one slot, and at least one in [`GATHERED_PART`] of all keys.
 const GATHERED_KEYS_MIN: u64 = 500;
 const GATHERED_PART: u64 = 10;
 
@@ -67,12 +69,12 @@ pub type ProxyReports = (PlacementReport, ReadinessReport);
 pub struct SlotPrimaries(Rc<[Option<BackendAddr>]>);
 
 impl SlotPrimaries {
-    /// From the address for each slot in order, which is empty if it is offline.
+    /// Takes the address of each slot in order. The address of an offline slot is empty.
     pub fn of<'a>(addrs: impl Iterator<Item = &'a str>) -> Self {
         Self(addrs.map(|addr| addr.parse().ok()).collect())
     }
 
-    /// Each server once.
+    /// The distinct primaries, sorted.
     #[must_use]
     pub fn servers(&self) -> Vec<BackendAddr> {
         let mut servers: Vec<BackendAddr> = self.0.iter().flatten().cloned().collect();
@@ -94,11 +96,11 @@ impl SlotPrimaries {
 
 /// One change of the placement rules, which moves the keys that get another server.
 pub struct RuleChange<'c> {
-    /// The rules before.
+    /// The rules before the change.
     pub old: &'c [PlacementRule],
-    /// The rules afterwards.
+    /// The rules after the change.
     pub new: &'c [PlacementRule],
-    /// The servers.
+    /// The primary of each slot.
     pub primaries: &'c SlotPrimaries,
     /// What the driver provides.
     pub context: &'c TransferContext,
@@ -131,7 +133,8 @@ impl RuleChange<'_> {
         })
     }
 
-    /// Whether a recorded script has used keys on a wrong server, and will not any more. The change is meant to reveal those.
+    /// Whether a recorded script has used keys on a wrong server, and will not do so any more. The change is
+    /// then meant to reveal those keys.
     fn repairs_script(&self, proxies: &[ProxyReports]) -> bool {
         let [old, new] = self.placements();
         let is_repaired = |link: &KeyLink| {
@@ -146,7 +149,7 @@ impl RuleChange<'_> {
     /// Finds out what the change would do, and changes nothing.
     ///
     /// # Errors
-    /// Why it would fail.
+    /// Why the change would fail.
     pub async fn plan(&self, proxies: &[ProxyReports]) -> Result<RuleChangePlan, String> {
         if self.new.iter().any(PlacementRule::is_join)
             && proxies.iter().any(|(report, _)| !report.knows_joins)
@@ -293,7 +296,7 @@ impl RuleChange<'_> {
     /// driver has to set.
     ///
     /// # Errors
-    /// Neither is possible now.
+    /// The change can neither be continued nor undone at the moment.
     pub async fn resume(&self) -> Result<RuleSet, String> {
         let resumed = async {
             KeyMover::fence(self).await?;
@@ -317,7 +320,8 @@ impl RuleChange<'_> {
         (self.check_driver)().map(|()| RuleSet::of(rules.to_vec()))
     }
 
-    /// `begun` gets the keys before the first one moves.
+    /// Checks and moves the `found` keys. They are stored in `begun` before the first one moves, so that the
+    /// caller can move them back after an error.
     async fn move_keys(&self, found: Misplaced, begun: &mut Misplaced) -> Result<(), ServerError> {
         let mut mover = KeyMover::connect(self, &found).await?;
         mover.check(&found).await?;

@@ -15,7 +15,7 @@ use crate::server::{CONNECT_TIMEOUT, CredentialsOf, ServerConn, ServerError};
 pub struct TransferRequest {
     /// The server that has the keys.
     pub source: BackendAddr,
-    /// The server that receives them.
+    /// The server that receives the keys.
     pub target: BackendAddr,
     /// The slots of the keys.
     pub slots: SlotSet,
@@ -67,7 +67,8 @@ impl TransferContext {
         addr: &BackendAddr,
     ) -> Result<ServerConn, ServerError> {
         let mut conn = self.connect(addr, None).await?;
-        // It reads keys, so another move would take it for an application. Not every user may set a name.
+        // The connection reads keys, so without a name another move would take it for an application. A
+        // refusal is ignored, because not every user may set a name.
         conn.ask(&[b"CLIENT", b"SETNAME", b"keyway-transfer"], CONNECT_TIMEOUT).await?;
         Ok(conn)
     }

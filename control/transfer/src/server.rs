@@ -67,10 +67,10 @@ pub(crate) enum ServerError {
     /// The reply has an unexpected type.
     #[error("{addr}: `{command}` is answered by something unexpected")]
     Odd { addr: BackendAddr, command: &'static str },
-    /// The connection on which it sends its data has failed.
+    /// The replication connection, on which the server sends its data, has failed.
     #[error("{addr}: `SYNC`: {reason}")]
     Unlinked { addr: BackendAddr, reason: String },
-    /// Its replication stream is no longer the one that a copy follows.
+    /// The replication stream of the server is no longer the one that a copy follows.
     #[error("{0} has restarted, or another server has taken over from it")]
     Replaced(BackendAddr),
     /// The servers do not meet a condition. The text says what to do.
@@ -111,17 +111,22 @@ impl ServerError {
             Self::Odd { .. } => "check whether this is a Redis or Valkey server",
             Self::Refused { reply, .. } => {
                 let has = |codes: &[&str]| codes.iter().any(|code| reply.contains(code));
-                match () {
-                    () if has(&["AUTH", "WRONGPASS"]) => PASSWORD_ADVICE,
-                    () if has(&["DB index"]) => {
-                        "raise `databases` of the server that receives the keys"
-                    }
-                    () if has(&["NOPERM"]) => "permit this command to the user",
-                    () if has(&["READONLY"]) => "it is a replica: use the primary",
-                    () if has(&["OOM"]) => "give the server that receives the keys more memory",
-                    () if has(&["IOERR"]) => "check whether this server reaches the target",
-                    () if has(&["LOADING", "BUSY"]) => "try again later",
-                    () => "correct the cause, then try again",
+                if has(&["AUTH", "WRONGPASS"]) {
+                    PASSWORD_ADVICE
+                } else if has(&["DB index"]) {
+                    "raise `databases` of the server that receives the keys"
+                } else if has(&["NOPERM"]) {
+                    "permit this command to the user"
+                } else if has(&["READONLY"]) {
+                    "it is a replica: use the primary"
+                } else if has(&["OOM"]) {
+                    "give the server that receives the keys more memory"
+                } else if has(&["IOERR"]) {
+                    "check whether this server reaches the target"
+                } else if has(&["LOADING", "BUSY"]) {
+                    "try again later"
+                } else {
+                    "correct the cause, then try again"
                 }
             }
         };
@@ -219,7 +224,7 @@ impl ServerConn {
         sent.map_err(|error| self.lost(questions.command.to_owned(), &error))
     }
 
-    /// Reads so many replies. `command` names their requests in errors.
+    /// Reads `count` replies. `command` names their requests in errors.
     pub(crate) async fn replies(
         &mut self,
         command: &str,
@@ -256,8 +261,8 @@ impl ServerConn {
         Ok(())
     }
 
-    /// Adds a SELECT to requests, unless the database is selected by then. False in that case. If the server refuses it,
-    /// drop the connection.
+    /// Adds a SELECT to `questions`, unless the database is selected by then. Returns whether it has added
+    /// one. If the server refuses the SELECT, drop the connection.
     pub(crate) fn select_in(&mut self, questions: &mut Questions, database: u32) -> bool {
         let is_other = std::mem::replace(&mut self.database, database) != database;
         if is_other {
@@ -398,7 +403,7 @@ impl Questions {
         self.count
     }
 
-    /// Their size.
+    /// The size of the encoded requests.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.len()
     }

@@ -26,12 +26,13 @@ const COMMANDS: [&[u8]; 3] = [b"MEMORY", b"TYPE", b"PTTL"];
 /// The elements of a key that a server looks at. Its default of five misses uneven ones, and all of them would block it.
 const SAMPLES: &[u8] = b"100";
 
-/// The first batches read so much of a smaller database that its keys are no sample of all.
+/// A database with fewer keys is read so far by the first batches that its keys are not a fair sample of all
+/// keys.
 const SMALL_DATABASE_KEYS: u64 = 10_000;
 
 /// What the measurements of several servers share.
 pub struct KeyMeter {
-    /// The logins.
+    /// The context, which provides the logins.
     pub context: TransferContext,
     /// The rate for each server.
     pub keys_per_second: u64,
@@ -104,7 +105,7 @@ async fn add(
         {
             return Err(conn.refused(&[command], reply));
         }
-        // Otherwise it has been deleted meanwhile.
+        // A key with other answers has been deleted meanwhile.
         if let [Value::Integer(bytes @ 0..), kind, Value::Integer(ttl @ -1..)] = answers {
             let database = conn.database();
             let bytes = bytes.unsigned_abs();

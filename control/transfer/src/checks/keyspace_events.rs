@@ -6,7 +6,7 @@ use crate::server::{ANSWER_TIMEOUT, ServerConn};
 /// The classes of events that `A` stands for in all versions.
 const ALL_CLASSES: &str = "g$lshzxe";
 
-/// Whether a server with the first setting publishes every kind of event that one with the second does.
+/// Whether a server with the setting `own` publishes every kind of event that a server with `other` does.
 #[must_use]
 pub fn has_events_of(own: &str, other: &str) -> bool {
     let has = |flag| own.contains(flag) || (own.contains('A') && !"KEmnoc".contains(flag));

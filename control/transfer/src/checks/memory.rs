@@ -36,7 +36,7 @@ const KEY_BYTES_MAX: u64 = 512 << 20;
 /// The most keys whose length is remembered.
 const MEASURED_MAX: usize = 64;
 
-/// How long keys move without a check if the target evicts none, or may do so.
+/// How long keys move without a check if the target evicts no keys, or is allowed to evict them.
 const UNCHECKED_TIME: Duration = Duration::from_millis(100);
 
 /// The way out for data that may be lost.
@@ -51,13 +51,13 @@ type Estimated = (u64, u32, Vec<u8>);
 pub struct TransferNotes {
     /// The last `evicted_keys` of each target.
     evicted: RefCell<BTreeMap<BackendAddr, u64>>,
-    /// Until then, keys move without a check.
+    /// Until this time, keys move without a check for evictions.
     unchecked_until: Cell<Option<Instant>>,
     /// The lengths of keys as `MIGRATE` sends them.
     measured: RefCell<BTreeMap<Estimated, u64>>,
-    /// By source.
+    /// What the attempts to copy slots have found out, for each source.
     pub(crate) copies: RefCell<BTreeMap<BackendAddr, CopyAttempts>>,
-    /// The functions of the target when it last had those of the source.
+    /// The function libraries that the target had when it last matched the source.
     pub(crate) libraries: RefCell<Option<Libraries>>,
     /// Keys that block both servers for long.
     pub blocking: BlockingKeys,
@@ -68,13 +68,13 @@ pub struct TransferNotes {
 /// The reason why a transfer cannot continue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Obstacle {
-    /// Its kind.
+    /// The kind of the obstacle.
     pub kind: ObstacleKind,
     /// The error without the commands that it advises.
     pub text: String,
 }
 
-/// See [`Obstacle`].
+/// The kinds of [`Obstacle`], each of which has its own remedy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObstacleKind {
     /// The target has stray keys, and the source has all of them with the same values.
@@ -178,12 +178,13 @@ fn too_small(transfer: &KeyTransfer, memory: ServerMemory, needed: u64, room: u6
     })
 }
 
-/// A copy always leaves a reserve, so that the clients of the target can write.
+/// The memory that a copy may use on a target. It always leaves a reserve, so that the clients of the target
+/// can write.
 pub(crate) fn room_for_copy(memory: ServerMemory) -> Option<u64> {
     ServerMemory { evicts: true, ..memory }.room()
 }
 
-/// Fails if the target of a copy has no room for so many bytes.
+/// Fails if the target of a copy has no room for `bytes`.
 pub(crate) fn check_room(
     transfer: &KeyTransfer,
     memory: ServerMemory,

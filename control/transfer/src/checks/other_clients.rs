@@ -30,13 +30,13 @@ const WATCH_TIME: Duration = Duration::from_millis(200);
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 const CLIENTS_MAX: usize = 100;
 
-/// Younger connections with PING are health checks.
+/// The age from which a connection that sends PING counts as kept alive. Younger ones are health checks.
 const KEPT_SECONDS_MIN: u64 = 3;
 
-/// Shows in MONITOR when the first list of connections was made.
+/// The argument of a PING that shows in MONITOR when the first list of connections was made.
 const MARKER: &str = "keyway-listed";
 
-/// The clients that a refusal names.
+/// How many clients a refusal names.
 const NAMED_MAX: usize = 5;
 
 /// Commands with which tools inspect keys, and servers migrate them.
@@ -46,14 +46,15 @@ const HARMLESS: &str = "dbsize dump exists hlen keys llen memory object pttl ran
 /// The other clients of some servers.
 #[derive(Debug, Default)]
 pub struct OtherClients {
-    /// What was found.
+    /// The clients that were found.
     pub found: Vec<OtherClient>,
     /// Why servers could not be examined.
     pub errors: Vec<String>,
 }
 
 impl OtherClients {
-    /// Examines servers at the same time. `proxies` take part.
+    /// Examines all servers at the same time. `proxies` are those that take part in the move, so they do not
+    /// count as other clients.
     pub async fn find(
         servers: impl IntoIterator<Item = BackendAddr>,
         proxies: &[ReadinessReport],
@@ -119,7 +120,7 @@ struct SeenConn {
     library: String,
     /// A command that uses values.
     command: Option<String>,
-    /// It is kept open, and PING has replaced its last real command.
+    /// Whether the connection is kept open, and PING has replaced its last real command.
     is_kept_alive: bool,
     is_server: bool,
 }
@@ -191,7 +192,7 @@ impl SeenConn {
     }
 }
 
-/// Also returns why the server could not be monitored.
+/// Lists and watches the connections of a server. Also returns the error if it could not be monitored.
 async fn connections(
     server: &BackendAddr,
     context: &TransferContext,
@@ -201,7 +202,7 @@ async fn connections(
     let monitor = monitor::begin(server, context).await;
     let mut seen = SeenConns::default();
     seen.read_list(&conn.client_list().await?, false);
-    // If the server refuses it, the earlier commands count, too.
+    // If the server refuses the marker, the earlier commands count, too.
     let _ = conn.expect(&[b"PING", MARKER.as_bytes()]).await;
     let mut refusal = None;
     match monitor {
@@ -231,8 +232,8 @@ fn others(
             || name.starts_with("sentinel-")
             || name.ends_with("exporter");
         if token_of(&name).is_some_and(|token| !expected.contains(&token)) {
-            (client.addr, client.is_proxy) =
-                (format!("{:.100}", name.split_once('@').unwrap_or_default().1), true);
+            client.addr = format!("{:.100}", name.split_once('@').unwrap_or_default().1);
+            client.is_proxy = true;
         } else if (command.is_some() || is_kept_alive) && !is_server && !is_tool {
             client.addr = addr.rsplit_once(':').unwrap_or_default().0.to_owned();
             client.name = format!("{:.100}", if name.is_empty() { library } else { name });

@@ -23,8 +23,8 @@ pub enum Method {
 }
 
 impl Method {
-    /// How proxies move the keys of requests meanwhile, as a number of the slot forms. Both must
-    /// use the same method.
+    /// How proxies move the keys of requests during the migration, as a number of the slot forms. The proxies
+    /// and the transfer must use the same method.
     #[must_use]
     pub fn forward_method(self) -> u8 {
         u8::from(self == Self::CodisAsync)

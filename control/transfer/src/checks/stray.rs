@@ -1,11 +1,11 @@
 //! Stray keys: keys on a server that does not serve their slots.
 //!
-//! They remain from earlier times, or were written without a proxy. When their slots move to that
-//! server, clients would find them. So the target is searched before a move is accepted, for a limited
-//! time, and before each batch is locked.
+//! Stray keys remain from earlier times, or were written without a proxy. When their slots move to that
+//! server, clients would find them. So the target is searched before a move is accepted, for a limited time,
+//! and before each batch is locked.
 //!
-//! They may also be the only copies of live data. So an error only advises to delete them if the source has all of them
-//! with the same values, and other keys are only deleted with `allow_key_loss`.
+//! Stray keys may also be the only copies of live data. So an error only advises deleting them if the source
+//! has all of them with the same values. Other stray keys are only deleted with `allow_key_loss`.
 //!
 //! Slots that migrate to the target already are not searched. The target may have their keys.
 
@@ -30,15 +30,15 @@ use crate::shared::compare::Counterpart;
 /// Stray keys to list in the error.
 const NAMED_MAX: usize = 5;
 
-/// The most characters of such a key.
+/// The most characters of a stray key that an error shows.
 const NAME_CHARS_MAX: usize = 80;
 
 /// What an operator can do about stray keys.
 #[derive(Clone, Debug)]
 pub struct StrayAdvice {
-    /// If the source has all of them with the same values.
+    /// The advice if the source has all stray keys with the same values.
     pub for_copies: String,
-    /// Otherwise. It must not advise to delete them.
+    /// The advice if the stray keys may be the only copies. It must not advise deleting them.
     pub for_others: String,
 }
 
@@ -56,11 +56,11 @@ impl Default for StrayAdvice {
 /// The result of a search.
 #[derive(Default)]
 struct Found {
-    /// The first keys, and one more.
+    /// The first [`NAMED_MAX`] stray keys, and one more to show that there are others.
     keys: Vec<Vec<u8>>,
     /// A key that the source may not have with the same value. The search has ended there.
     without_copy: Option<Vec<u8>>,
-    /// All keys are compared.
+    /// Whether all stray keys were compared, and the source has each of them.
     is_complete: bool,
 }
 
@@ -69,8 +69,9 @@ const DELETION_NAME: &str = "keyway-stray-keys";
 
 /// The deletion of stray keys by a driver that can be replaced while it is suspended.
 ///
-/// A late deletion would remove keys that have migrated in the meantime. So every driver calls [`Self::fence`] before it locks
-/// slots. One that deletes keys checks that it is still responsible after [`Self::connect`].
+/// A late deletion would remove keys that have migrated in the meantime. So every driver calls
+/// [`Self::fence`] before it locks slots. A driver that deletes keys checks after [`Self::connect`] that it
+/// is still responsible.
 pub struct StrayDeletion<'t> {
     transfer: &'t KeyTransfer,
     target: ServerConn,
@@ -122,7 +123,7 @@ impl<'t> StrayDeletion<'t> {
 struct Compared {
     all: u64,
     missing: u64,
-    /// Those that may have another value on the source.
+    /// The keys that may have another value on the source.
     different: u64,
 }
 
@@ -205,11 +206,12 @@ pub async fn check_stray_keys(
 /// Whether the target has no key of the slots. Deletes stray keys first if the request says so.
 ///
 /// # Errors
-/// It has some, and the request does not say what to do with them.
+/// The target has stray keys, and the request does not say what to do with them.
 pub async fn is_clean(transfer: &KeyTransfer, slots: &SlotSet) -> Result<bool, TransferError> {
     let KeyTransfer { request, context, .. } = transfer;
     let mut target = transfer.connect(&request.target).await?;
-    // A copy that was given up may still write. Its driver would have needed the same permission.
+    // A copy that was given up may still write, so its connections are closed. A refusal is ignored, because
+    // the driver of such a copy would have needed the same permission.
     match leftovers::fence(&mut target, transfer, slots).await {
         Err(ServerError::Refused { .. }) => {}
         fenced => fenced?,

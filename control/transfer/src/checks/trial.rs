@@ -5,7 +5,8 @@
 //! | [`check_restore`] | a format that the target cannot read, a full target, missing permissions | no                |
 //! | [`check_migrate`] | also a source that reaches no server or another one at this address    | until the target answers |
 //!
-//! Servers that send `MIGRATE` to each other block each other. So `check_migrate` is only for a direction that is free.
+//! Servers that send `MIGRATE` to each other block each other. So `check_migrate` may only run while no keys
+//! move in the opposite direction.
 //!
 //! A trial key is deleted at once. After an error it expires, and scans ignore it until then.
 
@@ -45,12 +46,12 @@ const SET_WHEN_FULL: &[u8] =
 /// Errors that last until an operator changes a server.
 const LASTING: [&str; 5] = ["NOPERM", "OOM", "NOAUTH", "WRONGPASS", "unknown command"];
 
-/// A name under which a value is written before it gets its own. Searches ignore it like a trial key.
+/// A name under which a value is written before it gets its real name. Searches ignore it like a trial key.
 pub(crate) fn staging_key(number: usize) -> Vec<u8> {
     format!("{OWN_KEY_PREFIX}{number:0DIGITS$x}").into()
 }
 
-/// Whether a key is that of a trial.
+/// Whether a name is that of a trial key or of a staging key.
 pub(crate) fn is_trial_key(key: &[u8]) -> bool {
     let digits = key.strip_prefix(OWN_KEY_PREFIX.as_bytes());
     digits.is_some_and(|digits| digits.len() == DIGITS && digits.iter().all(u8::is_ascii_hexdigit))
@@ -231,7 +232,7 @@ fn explained(error: ServerError, source: &ServerConn, target: &ServerConn) -> Se
     lasting(error)
 }
 
-/// Marks an error that a retry does not end.
+/// Turns an error that a retry cannot cure into [`ServerError::Unfit`].
 fn lasting(error: ServerError) -> ServerError {
     match &error {
         ServerError::Refused { reply, .. } if LASTING.iter().any(|code| reply.contains(code)) => {

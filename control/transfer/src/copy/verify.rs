@@ -33,8 +33,7 @@ pub(crate) const SMALL_BYTES_MAX: u64 = BYTES_MAX / 64;
 /// How much of a key is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Depth {
-    /// The content of a key up to this many bytes, and only the length of a larger key. Deadlines are not
-    /// compared.
+    /// The content of a key and whether it expires. For a key above this many bytes, only its length.
     Quick(u64),
     /// Everything, whatever its size: see `shared/compare/details.rs`.
     Full,

@@ -23,7 +23,7 @@ pub(super) struct Primary {
 }
 
 impl ClusterView {
-    /// `None`: it cannot be read.
+    /// Parses the reply of the node `asked` to `CLUSTER NODES`. Returns `None` if it is malformed.
     #[must_use]
     pub fn parse(text: &str, asked: &BackendAddr) -> Option<Self> {
         let mut view = Self::default();
@@ -35,7 +35,7 @@ impl ClusterView {
             view.is_resharding |= !moving.is_empty();
             let mut parts = endpoint.split(',');
             let (host, port) = parts.next()?.split('@').next()?.rsplit_once(':')?;
-            // Certificates have names.
+            // With TLS, the host name is preferred to the address, because certificates are issued for names.
             let name = parts
                 .next()
                 .filter(|name| asked.is_tls() && !name.is_empty() && !name.contains('='));
@@ -62,7 +62,7 @@ impl ClusterView {
         !later.is_resharding && owners(self) == owners(later)
     }
 
-    /// Whether a primary has each slot.
+    /// For each slot of the cluster, whether the primary `addr` has it.
     pub(super) fn slots_of(&self, addr: &BackendAddr) -> Vec<bool> {
         let own = self.primaries.iter().filter(|node| node.addr == *addr);
         let ranges = Vec::from_iter(

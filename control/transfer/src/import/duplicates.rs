@@ -42,13 +42,16 @@ impl KeyImport {
     /// Leaves keys out by a rule, so that no two sources have the same one.
     ///
     /// # Errors
-    /// There are such keys and no rule, or a source does not answer.
+    /// Two sources have the same key and there is no rule, or there are too many such keys for a rule, or a
+    /// source does not answer.
     pub async fn settle_duplicates(
         &mut self,
         rule: Option<DuplicateRule>,
     ) -> Result<(), TransferError> {
         let mut found = NamedKeys::default();
-        for index in (0..self.sources.len() - 1).take(if self.is_pool { usize::MAX } else { 0 }) {
+        // Only a pool can have duplicates. Each source is compared with the later ones.
+        let scanned_sources = if self.is_pool { self.sources.len() - 1 } else { 0 };
+        for index in 0..scanned_sources {
             for database in self.source(index)?.follower.source.conn.databases().await? {
                 let mut scan = self.source(index)?.scan();
                 while !scan.is_over() && found.count <= DUPLICATES_MAX {
@@ -87,7 +90,7 @@ impl KeyImport {
         Err(unfit(format!("keys are on two sources: {found}. {remedy}")))
     }
 
-    /// Those of some keys of a source that a later source has, too.
+    /// The keys among `names` of the source `index` that a later source has, too.
     pub(super) async fn shared(
         &mut self,
         index: usize,

@@ -29,7 +29,7 @@ const IDLE_SECONDS_MAX: u64 = 5;
 pub enum Finish {
     /// The groups and their replicas have all keys of the sources.
     Complete,
-    /// The import continues.
+    /// The import cannot end for this reason, and continues.
     Refused(String),
     /// All keys have to be copied again.
     Differs(KeyComparison),
@@ -37,10 +37,14 @@ pub enum Finish {
 
 /// The count of changes of a source, and the time of its last snapshot, which resets the count.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Activity(String, Option<String>);
+struct Activity {
+    changes: String,
+    saved_at: Option<String>,
+}
 
 impl KeyImport {
-    /// Takes the last changes. `is_forced`: also if more follow. `progress` is for a comparison of all keys.
+    /// Applies the last changes of the sources. With `is_forced`, it does not require that they have stopped
+    /// changing. `progress` receives the results of a comparison of all keys.
     ///
     /// # Errors
     /// The sources cannot be followed any more.
@@ -56,14 +60,19 @@ impl KeyImport {
             let taken = self.take_last_changes().await?;
             if self.sources.iter().any(Source::has_evictions) {
                 let text = "the product has evicted keys, so only a comparison shows that the \
-                            others \
-                            are right: stop the writers, and finish without --force";
+                            others are right: stop the writers, and finish without --force";
                 return Ok(Finish::Refused(text.to_owned()));
             }
             return Ok(taken);
         }
         let mut before = self.wait_quietly().await?;
-        if self.activities().await?.iter().zip(&before).any(|(now, before)| now.1 != before.1) {
+        if self
+            .activities()
+            .await?
+            .iter()
+            .zip(&before)
+            .any(|(now, before)| now.saved_at != before.saved_at)
+        {
             before = self.wait_quietly().await?;
         }
         if let Some(refusal) = self.refusal(&before).await? {
@@ -106,7 +115,7 @@ impl KeyImport {
             let field = |name| info_field(&info, name).map(str::to_owned);
             let count = field("rdb_changes_since_last_save")
                 .unwrap_or_else(|| follower.changes_seen.to_string());
-            all.push(Activity(count, field("rdb_last_save_time")));
+            all.push(Activity { changes: count, saved_at: field("rdb_last_save_time") });
         }
         Ok(all)
     }
@@ -154,10 +163,10 @@ impl KeyImport {
         self.check_targets().await.map(|()| Finish::Complete)
     }
 
-    /// Fails if a group may have lost keys since they were written.
+    /// Checks that no group may have lost keys since they were written.
     ///
     /// # Errors
-    /// In that case.
+    /// A group may have lost keys, or does not answer.
     pub async fn check_targets(&mut self) -> Result<(), TransferError> {
         for source in &mut self.sources {
             source.check_targets().await?;

@@ -1,9 +1,11 @@
 //! The mark by which a server shows that its keys belong to a running import.
 //!
-//! The store may have been restored from the time of an import that has ended long ago. So it does not prove that the keys may be
-//! deleted. The mark is a function library: it is replicated and saved in order with the keys, and is not one of them.
+//! The store may have been restored from the time of an import that has ended long ago. So the store does not
+//! prove that the keys may be deleted. The mark is a function library: it is replicated and saved in order
+//! with the keys, and is not a key itself.
 //!
-//! Invariants: D-16 a group is marked before the import writes to it, and loses the mark before clients can.
+//! Invariants: D-16 a group is marked before an import writes to it, and loses the mark before clients can
+//! write.
 
 use std::time::Duration;
 
@@ -34,7 +36,7 @@ impl ImportTargets {
         Ok(())
     }
 
-    /// A primary with keys that clients may have written.
+    /// Finds a primary that has keys but no mark, so that clients may have written these keys.
     ///
     /// # Errors
     /// A primary does not answer.
@@ -47,7 +49,7 @@ impl ImportTargets {
         Ok(None)
     }
 
-    /// Removes the marks. `replicas` names those of a group.
+    /// Removes the marks. `replicas` returns the replicas of a group.
     ///
     /// # Errors
     /// A primary does not answer, or keeps its mark.
@@ -59,7 +61,7 @@ impl ImportTargets {
         for (group, conn) in &mut self.0 {
             if is_marked(conn).await? {
                 conn.expect(&[b"FUNCTION", b"DELETE", IMPORT_MARK.as_bytes()]).await?;
-                // If one takes over without this change, its driver removes the mark again.
+                // If a replica takes over without this change, its driver removes the mark again.
                 let is_early = |time, _: &str| time < REPLICA_TIME_MAX;
                 let _ = await_replicas(conn, context, || replicas(group.id), is_early).await?;
             }

@@ -31,9 +31,9 @@ const PRIMARIES_MAX: usize = 256;
 pub struct ImportSource {
     /// The server.
     pub addr: BackendAddr,
-    /// For it, and for the servers that it names.
+    /// The login for this server, and for the servers that it names.
     pub credentials: Credentials,
-    /// From the last attempt.
+    /// What the last attempt has learned about this address.
     pub notes: SourceNotes,
 }
 
@@ -49,7 +49,7 @@ pub struct SourceNotes {
 }
 
 impl SourceNotes {
-    /// The primaries, for an import of 0.3.0. That has not noted the histories which it followed.
+    /// The followed primaries of an import of 0.3.0, which did not note the histories that it followed.
     pub fn primaries(&self) -> impl Iterator<Item = FollowedSource> {
         self.run_ids
             .iter()
@@ -61,9 +61,10 @@ impl SourceNotes {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FollowedSource {
     pub(super) run_id: String,
-    /// Its replication id.
+    /// The replication id of the primary.
     pub(super) history: Option<String>,
-    /// The product has no change from after this offset. A stored one would be outdated.
+    /// The product has no change from after this offset. It is not stored, because a stored offset would be
+    /// outdated.
     #[serde(skip)]
     pub(super) offset: Option<u64>,
 }
@@ -75,9 +76,10 @@ impl FollowedSource {
         (&self.run_id, &self.history) == (&other.run_id, &other.history)
     }
 
-    /// INVARIANT D-17.
+    /// Whether `origin` continues the history that the product has followed (INVARIANT D-17). Copying from
+    /// another history could replace a complete copy with one that lacks changes.
     fn is_continued_by(&self, origin: &Origin) -> bool {
-        // Some services tell neither id.
+        // Some services report neither a run id nor a replication id.
         let is_same = origin.run_id == self.run_id
             && !(self.run_id.is_empty() && (self.history.is_none() || origin.history.is_empty()))
             && self
@@ -109,11 +111,11 @@ pub(super) struct Origin {
 pub struct Origins {
     pub(super) all: Vec<Origin>,
     pub(super) is_pool: bool,
-    /// It also has the credentials of the sources.
+    /// The context of the driver, extended by the credentials of the sources.
     pub(super) context: TransferContext,
     /// Why it is unknown which of two primaries has the current keys of a source.
     pub doubt: Option<String>,
-    /// For each given address.
+    /// The notes for each given address.
     pub notes: Vec<SourceNotes>,
 }
 
@@ -125,10 +127,10 @@ struct Asked {
 }
 
 impl Origins {
-    /// Asks the servers.
+    /// Asks the given servers for the primaries behind them.
     ///
     /// # Errors
-    /// One does not answer or is no source, or a cluster is being resharded.
+    /// A server does not answer or cannot be a source, or a cluster is being resharded.
     pub async fn find(
         given: &[ImportSource],
         context: &TransferContext,
@@ -175,13 +177,13 @@ impl Origins {
         })
     }
 
-    /// The keys of all primaries.
+    /// The number of keys on all primaries.
     #[must_use]
     pub fn keys(&self) -> u64 {
         self.databases().map(|database| database.keys).fold(0, u64::saturating_add)
     }
 
-    /// The highest database in which one of them has keys.
+    /// The highest database in which a primary has keys.
     #[must_use]
     pub fn last_database(&self) -> Option<u32> {
         self.databases().map(|database| database.index).max()
@@ -191,10 +193,11 @@ impl Origins {
         self.all.iter().flat_map(|origin| &origin.databases)
     }
 
-    /// Fails if the product, with so many keys, may have changes that these primaries lack.
+    /// Checks that these primaries continue the `followed` ones. `copied` is the number of keys in the
+    /// product.
     ///
     /// # Errors
-    /// In that case.
+    /// The product has keys, and may have changes that these primaries lack.
     pub fn check_continued(
         &self,
         followed: &[FollowedSource],
@@ -269,10 +272,12 @@ impl ImportSource {
             .collect()
     }
 
-    /// The primary with the data that the last attempt has followed, or any node of its cluster. Otherwise the given server.
+    /// The server through which the import finds the primaries: the primary with the data that the last
+    /// attempt has followed, or any node of its cluster. If there is none, the given server.
     ///
-    /// If both are primaries with keys, the other one may have taken over, or only have been detached. The import then does not
-    /// change to it. If it follows it already, the text names the doubt.
+    /// If the given server and another one are both primaries with keys, the other one may have taken over,
+    /// or only have been detached. The import then does not change to the other one. If it follows that one
+    /// already, the returned text names the doubt.
     async fn entrance(&self) -> Result<(Asked, Option<String>), TransferError> {
         let is_heir = |asked: &Asked| match self.notes.history.as_str() {
             "" => asked.field("cluster_enabled") == "1",
@@ -382,7 +387,7 @@ impl Asked {
 }
 
 impl Origin {
-    /// Fails unless it is still the primary of the same keys. Returns its `INFO replication`.
+    /// Fails unless this server is still the primary of the same keys. Returns its `INFO replication`.
     pub(super) async fn check(&self, conn: &mut ServerConn) -> Result<String, ServerError> {
         let server = conn.info("server").await?;
         let replication = conn.info("replication").await?;

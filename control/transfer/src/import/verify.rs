@@ -32,7 +32,7 @@ fn note(result: &mut KeyComparison, text: impl FnOnce() -> String) {
 }
 
 impl KeyImport {
-    /// Compares everything. `progress` gets the result so far.
+    /// Compares all keys and functions. `progress` receives the result so far.
     ///
     /// # Errors
     /// The sources cannot be followed any more.
@@ -63,7 +63,7 @@ impl KeyImport {
             source.compare_functions(&mut result).await?;
         }
         let extra = self.extra_libraries().await?;
-        // A source may have deleted it just now.
+        // A source may have deleted a library just now, so only those count that are found twice.
         self.watch().await?;
         for name in extra.intersection(&self.extra_libraries().await?) {
             note(&mut result, || format!("the function library `{name}` is only in the product"));
@@ -72,7 +72,8 @@ impl KeyImport {
         Ok(result)
     }
 
-    /// The function libraries that a group has and no source. None if a source does not list its libraries.
+    /// The function libraries that a group has and no source has. Empty if a source does not list its
+    /// libraries.
     ///
     /// # Errors
     /// A server does not answer.
@@ -171,7 +172,7 @@ impl Source {
         Ok(&mut target.ok_or_else(|| failed("the import has no target".to_owned()))?.conn)
     }
 
-    /// The next keys that belong to it.
+    /// The next keys of a scan that are copied from this source.
     pub(super) async fn next_keys(
         &mut self,
         database: u32,
@@ -185,7 +186,7 @@ impl Source {
         Ok(names)
     }
 
-    /// Those of some keys that it has.
+    /// The keys among `names` that this source has.
     pub(super) async fn present(
         &mut self,
         database: u32,
@@ -260,7 +261,7 @@ impl Source {
         Ok(())
     }
 
-    /// Also updates their counts of evictions.
+    /// Fails if a group may have lost keys. Also updates the counts of evictions of the groups.
     pub(super) async fn check_targets(&mut self) -> Result<(), TransferError> {
         for target in &mut self.follower.replay.targets {
             target.check().await?;

@@ -9,7 +9,7 @@ use crate::server::modules::{Modules, listed};
 use crate::server::{ServerConn, ServerError};
 use crate::shared::functions::list;
 
-/// The warnings about a source that is followed in this way.
+/// The warnings about a source that is followed with `feed`.
 pub(super) async fn warnings(
     conn: &mut ServerConn,
     feed: ImportFeed,

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-/// The first size.
+/// The number of keys in the first batch.
 const KEYS_AT_FIRST: usize = 16;
 
 /// The number of keys for the next MIGRATE: as many as the source can send in the configured time.

@@ -28,7 +28,7 @@ pub struct BlockingKeys {
 }
 
 impl BlockingKeys {
-    /// The size of the largest one; 0 without any.
+    /// The size of the largest blocking key, or 0 if there is none.
     #[must_use]
     pub fn largest(&self) -> u64 {
         self.sizes.borrow().values().copied().max().unwrap_or(0)
@@ -55,7 +55,9 @@ impl BlockingKeys {
         }
         if sizes.len() > KEYS_MAX {
             let smallest = sizes.iter().min_by_key(|(_, size)| **size).map(|(key, _)| key.clone());
-            smallest.and_then(|key| sizes.remove(&key));
+            if let Some(key) = smallest {
+                sizes.remove(&key);
+            }
         }
     }
 

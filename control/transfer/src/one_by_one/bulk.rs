@@ -14,10 +14,12 @@
 //! both servers, or on the target alone. No client has written to a key that is on both, because
 //! requests move their keys first. So after a failure, all keys are searched and moved again.
 //!
-//! Before each MIGRATE, the target must have room for the keys (`checks/memory.rs`), and has accepted their database. If the SELECT
-//! of a MIGRATE failed, the keys would arrive in another database, where they would count as newer than those of the source.
+//! Before each MIGRATE, the target must have room for the keys (`checks/memory.rs`), and must have accepted
+//! their database. If the SELECT of a MIGRATE failed, the keys would arrive in another database, where they
+//! would count as newer than those of the source.
 //!
-//! If replicas of the target have to confirm the keys, the source copies them first, and deletes them afterwards.
+//! If replicas of the target have to confirm the keys, the source copies the keys first, and deletes them
+//! after the confirmation.
 //!
 //! Big keys are moved by [`Bulk::migrate_big`] alone. A method that does not block the source can
 //! replace it.
@@ -94,7 +96,7 @@ pub(crate) async fn move_keys(transfer: &KeyTransfer) -> Result<Transferred, Ser
         blocked_for: Duration::ZERO,
     };
     for (database, key, size) in transfer.notes.blocking.first() {
-        bulk.sort(database, key, size).await?;
+        bulk.classify(database, key, size).await?;
     }
     if bulk.move_big().await? == Transferred::Interrupted {
         return Ok(Transferred::Interrupted);
@@ -122,7 +124,7 @@ struct Bulk<'t> {
     key_limit: KeyLimit,
     /// Keys to move. BOUND: less than a batch, and the result of one SCAN.
     waiting: VecDeque<Sized>,
-    /// From all databases.
+    /// The big keys of all databases, each with its database and its size.
     big: Vec<(u32, Vec<u8>, u64)>,
     /// The error of a key that the target refused. The other keys are moved.
     refusal: Option<ServerError>,
@@ -132,7 +134,7 @@ struct Bulk<'t> {
     copies: bool,
     /// The source can report deadlines.
     has_deadlines: bool,
-    /// The time of the last MIGRATE.
+    /// How long the last MIGRATE has blocked the source.
     blocked_for: Duration,
 }
 
@@ -150,7 +152,7 @@ impl Bulk<'_> {
             for (key, size) in keys.into_iter().zip(sizes) {
                 // A key without a size no longer exists.
                 if let Some(size) = size {
-                    self.sort(database, key, size).await?;
+                    self.classify(database, key, size).await?;
                 }
             }
             if self.migrate_waiting(database, scan.is_over()).await? == Transferred::Interrupted {
@@ -160,7 +162,12 @@ impl Bulk<'_> {
         Ok(Transferred::Finished)
     }
 
-    async fn sort(&mut self, database: u32, key: Vec<u8>, size: u64) -> Result<(), ServerError> {
+    async fn classify(
+        &mut self,
+        database: u32,
+        key: Vec<u8>,
+        size: u64,
+    ) -> Result<(), ServerError> {
         let options = &self.transfer.request.options;
         if options.max_key_bytes > 0 && size > options.max_key_bytes {
             self.transfer.note_big_key(database, &key, size, false);
@@ -203,7 +210,7 @@ impl Bulk<'_> {
 
     /// Moves keys by one MIGRATE. If the target refuses one of them, moves each on its own.
     async fn migrate(&mut self, database: u32, batch: &[Sized]) -> Result<(), ServerError> {
-        self.choose_confirmers();
+        self.choose_whether_to_copy();
         let bytes = batch.iter().map(|(_, size)| size).sum();
         memory::check_eviction(self.transfer, &mut self.target, bytes).await?;
         let before = self.fingerprints(batch).await?;
@@ -238,7 +245,7 @@ impl Bulk<'_> {
         }
     }
 
-    fn choose_confirmers(&mut self) {
+    fn choose_whether_to_copy(&mut self) {
         self.copies = self.transfer.observer.replicas(Side::Target).are_named();
     }
 
@@ -380,7 +387,7 @@ impl Bulk<'_> {
         memory::check_eviction(self.transfer, &mut self.target, size).await?;
         let batch = [(key, size)];
         let [(key, _)] = &batch;
-        self.choose_confirmers();
+        self.choose_whether_to_copy();
         let migrated = self.ask_migrate(database, &batch, timeout_ms).await?;
         let has_copy = matches!(migrated, Migrated::TargetHasIt)
             || (matches!(migrated, Migrated::Yes) && self.copies);
@@ -393,7 +400,7 @@ impl Bulk<'_> {
                 self.transfer.note_big_key(database, key, size, true);
                 Ok(())
             }
-            // A request has moved it, or a client has deleted it.
+            // A request has moved the key, or a client has deleted it.
             Migrated::Gone => {
                 self.transfer.note_big_key(database, key, size, true);
                 Ok(())

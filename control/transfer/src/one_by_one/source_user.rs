@@ -66,7 +66,8 @@ impl SourceUser {
         let mut target = self.connect(&self.target).await?;
         let users = target.expect(&[b"ACL", b"USERS"]).await?;
         let users = users.as_array().unwrap_or_default().iter().filter_map(Value::as_str);
-        // They must still be able to log in: after a failed AUTH, their keys would arrive as the default user.
+        // Earlier users must still be able to log in: after a failed AUTH, their keys would arrive as the
+        // default user.
         for earlier in users.filter(|user| user.starts_with(SOURCE_USER_PREFIX) && *user != name) {
             target.expect(&[b"ACL", b"SETUSER", earlier.as_bytes(), b"-@all"]).await?;
         }

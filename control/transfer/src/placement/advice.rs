@@ -24,7 +24,7 @@ use crate::server::scan::{Scan, extrapolate};
 const SAMPLE_KEYS: usize = 10_000;
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The beginning of a stored key that is kept.
+/// How many bytes of the name of a stored key are kept.
 const KEY_BYTES_MAX: usize = 256;
 
 const PREFIXES_MAX: usize = 64;
@@ -40,7 +40,7 @@ struct Samples {
     stored: Vec<StoredKey>,
 }
 
-/// The records of all proxies. Those of earlier versions only have examples.
+/// The joined records of all proxies. Proxies of earlier versions only report examples.
 #[must_use]
 pub fn usage_of(proxies: &[ProxyReports]) -> KeyUsage {
     KeyUsage::joined(proxies.iter().map(|(report, _)| {
@@ -202,7 +202,7 @@ fn gaps(proxies: &[ProxyReports], usage: &KeyUsage, others: &[OtherClient]) -> V
     gaps
 }
 
-/// Also adds the scripts that run meanwhile to the records.
+/// Samples the requests and the keys of all servers. Also adds the scripts that run meanwhile to `usage`.
 async fn sample(
     primaries: &SlotPrimaries,
     context: &TransferContext,
@@ -271,7 +271,7 @@ pub(super) async fn stored_keys(
     Ok(all)
 }
 
-/// The part that a weight is of some keys. `None` without any.
+/// The share of `weight` in the total weight of `keys`. `None` if there are no keys.
 fn share(weight: u64, keys: &[StoredKey]) -> Option<f64> {
     (!keys.is_empty())
         .then(|| weight as f64 / keys.iter().map(|key| key.weight as f64).sum::<f64>())

@@ -27,7 +27,7 @@ pub struct FullestSlot {
 }
 
 impl FullestSlot {
-    /// `None`: the server has no keys, or has not answered.
+    /// Samples the keys of a server. Returns `None` if it has no keys, or has not answered.
     pub async fn of(server: &BackendAddr, context: &TransferContext) -> Option<Self> {
         let sample = timeout(SAMPLE_TIMEOUT, stored_keys(server, context, SAMPLE_KEYS));
         let keys = sample.await.ok()?.ok()?;

@@ -134,7 +134,7 @@ impl<'m, 'c> KeyMover<'m, 'c> {
                             route.0
                         )));
                     }
-                    if exists && !source.has_only_copy_of(target, key).await? {
+                    if exists && !source.is_redundant_with(target, key).await? {
                         return Err(conflict(key, [&route.0, &route.1], route.2));
                     }
                     *needed.entry(&route.1).or_default() += size;
@@ -200,7 +200,8 @@ impl<'m, 'c> KeyMover<'m, 'c> {
             }
             if goal == Goal::New {
                 target.await_readers(change).await?;
-                // The way back would wait for the same replica. If it takes over, it has stray keys, which no client sees.
+                // A failure only causes a warning, because the way back would wait for the same replica. If
+                // that replica takes over, it has stray keys, which no client sees.
                 if let Err(error) = source.await_replicas(change, Side::Source).await {
                     warn!(
                         change.context.log,
@@ -228,7 +229,8 @@ impl Server {
         }
     }
 
-    /// Writes only if there is something to delete: a server that refuses writes must not prevent the way back.
+    /// Deletes leftover staging keys. It only writes if there are any, because a server that refuses writes
+    /// must not prevent the way back.
     async fn discard_staged(&mut self) -> Result<(), ServerError> {
         let names = Vec::from_iter((0..BATCH_KEYS_MAX).map(staging_key));
         let request =
@@ -264,7 +266,8 @@ impl Server {
         confirmed.await?.map_err(|unconfirmed| refusal(&unconfirmed.reason))
     }
 
-    /// A replica that serves reads would deny that the keys exist.
+    /// Waits until the replicas that serve reads have the keys. Before that, they would tell clients that the
+    /// keys are missing.
     async fn await_readers(&mut self, change: &RuleChange<'_>) -> Result<(), ServerError> {
         let deadline = Instant::now() + REPLICA_TIMEOUT;
         let mut readers = ReadReplicas::default();
@@ -280,8 +283,8 @@ impl Server {
         Ok(())
     }
 
-    /// Returns the keys that this server may delete afterwards. It writes none that the target has, so keys can return to a server
-    /// that has refused to delete them.
+    /// Copies keys to `target`, and returns those that this server may delete afterwards. It writes no key
+    /// that the target has, so keys can return to a server that has refused to delete them.
     async fn copy_to(
         &mut self,
         target: &mut Self,
@@ -299,7 +302,7 @@ impl Server {
             match [own, other].map(|reply| reply.as_integer() != Some(0)) {
                 [false, _] => {}
                 [true, false] => missing.push(key.clone()),
-                _ if self.has_only_copy_of(target, key).await? => copied.push(key.clone()),
+                _ if self.is_redundant_with(target, key).await? => copied.push(key.clone()),
                 _ if goal == Goal::Old => {}
                 _ => {
                     return Err(conflict(
@@ -325,7 +328,8 @@ impl Server {
         let now = if is_absolute { 0 } else { server_time(&mut self.conn).await? };
         let mut reads = Questions::new("DUMP");
         for key in keys {
-            // ORDER: a key that expires in between must not lose its deadline.
+            // ORDER: the deadline is read before the value, so that a key that expires in between does not
+            // lose its deadline.
             reads.push(&[if is_absolute { b"PEXPIRETIME" } else { b"PTTL" }, key]);
             reads.push(&[b"DUMP", key]);
         }
@@ -358,15 +362,15 @@ impl Server {
                 .as_integer()
                 .and_then(|time| u64::try_from(time).ok())
                 .map(|time| time.saturating_add(now));
-            deadline.inspect(|deadline| {
+            if let Some(deadline) = deadline {
                 writes.push(&[b"PEXPIREAT", &name, deadline.to_string().as_bytes()]);
-            });
+            }
             staged.push(Staged { key, deadline });
         }
         target.expect_all(&writes, b"RESTORE").await.map(|_| staged)
     }
 
-    /// Gives staged keys their names. Returns those that this server may delete.
+    /// Gives staged keys their real names. Returns the keys that this server may delete.
     async fn rename(
         &mut self,
         target: &mut Self,
@@ -385,7 +389,7 @@ impl Server {
             let has_expired = deadline.is_some_and(|deadline| deadline <= now);
             if reply.as_integer() == Some(1)
                 || has_expired
-                || self.has_only_copy_of(target, key).await?
+                || self.is_redundant_with(target, key).await?
             {
                 copied.push((*key).clone());
             } else if let Some(error) = reply.as_error() {
@@ -402,7 +406,7 @@ impl Server {
     }
 
     /// Whether deleting a key here loses nothing, because the other server has the same value, or the key has expired.
-    async fn has_only_copy_of(
+    async fn is_redundant_with(
         &mut self,
         other: &mut Self,
         key: &[u8],

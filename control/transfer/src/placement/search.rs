@@ -24,7 +24,7 @@ use crate::server::scan::{Scan, extrapolate};
 const NAME_BYTES_MAX: usize = 384 << 20;
 const NAME_OVERHEAD: usize = 48;
 
-/// A search with a time limit also ends after so many keys of a server.
+/// A search with a time limit also ends after finding this many keys in a database.
 const SAMPLE_KEYS_MAX: u64 = 20_000;
 
 /// The rules under which clients must find the keys.
@@ -40,13 +40,13 @@ pub(super) type Route = (BackendAddr, BackendAddr, u32);
 /// The result of a search.
 #[derive(Default)]
 pub(super) struct Misplaced {
-    /// Each list is sorted.
+    /// The keys that have to move, by their route. Each list is sorted.
     pub(super) routes: BTreeMap<Route, Vec<Vec<u8>>>,
     pub(super) is_partial: bool,
-    /// The keys and the time of a whole search.
+    /// The number of keys that a complete search would find, and the time that it would take.
     pub(super) expected_keys: u64,
     pub(super) expected_ms: u64,
-    /// The keys of all servers.
+    /// The number of keys on all servers.
     pub(super) all_keys: u64,
     /// A key that clients do not find under the old rules, but under the new ones, and its server.
     pub(super) hidden: Option<(String, BackendAddr)>,

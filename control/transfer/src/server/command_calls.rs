@@ -7,7 +7,7 @@ use crate::server::{ServerConn, ServerError};
 /// What a server reports about the calls of one command. The value changes with each call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CommandCalls {
-    /// Its INFO has no section Commandstats.
+    /// The INFO of the server has no section Commandstats.
     Unknown,
     Never,
     /// The line of the command.
@@ -15,7 +15,8 @@ pub(crate) enum CommandCalls {
 }
 
 impl CommandCalls {
-    /// `command` is in lower case. The names of a module's commands are not.
+    /// Asks a server about the calls of `command`, which must be in lower case. INFO is converted to lower
+    /// case, because the commands of modules may have other spellings there.
     pub(crate) async fn of(conn: &mut ServerConn, command: &str) -> Result<Self, ServerError> {
         let info = conn.info("commandstats").await?.to_lowercase();
         Ok(match info_field(&info, &format!("cmdstat_{command}")) {

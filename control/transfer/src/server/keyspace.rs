@@ -38,7 +38,7 @@ impl ServerConn {
         for index in 0..=PROBED_MAX {
             match self.select(index).await {
                 Ok(()) => {}
-                // It has no further database. NOPERM would not show that.
+                // The server has no further database. A NOPERM reply would not prove that.
                 Err(ServerError::Refused { reply, .. }) if reply.starts_with("ERR") => {
                     return Ok(found);
                 }
@@ -59,8 +59,7 @@ impl ServerConn {
     fn unknown_keyspace(&self, reason: &str) -> ServerError {
         ServerError::Unfit(format!(
             "it is unknown which databases of {} have keys: its INFO has no section Keyspace, \
-             and it \
-             {reason}. Permit SELECT and DBSIZE, or give a snapshot of it to `keys load`",
+             and it {reason}. Permit SELECT and DBSIZE, or give a snapshot of it to `keys load`",
             self.addr()
         ))
     }

@@ -29,7 +29,7 @@ pub(crate) async fn check_source(transfer: &KeyTransfer) -> Result<Remaining, Se
             let sizes = sizes(&mut conn, &keys).await?;
             for (key, size) in keys.iter().zip(sizes) {
                 match size {
-                    // It has expired in the meantime.
+                    // The key has expired in the meantime.
                     None => {}
                     Some(size) if max > 0 && size > max => {
                         transfer.note_big_key(database, key, size, false);

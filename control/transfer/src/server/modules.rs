@@ -1,4 +1,5 @@
-//! The modules of a server, and their data that belongs to no key. No copy of keys carries that.
+//! The modules of a server, and their data that belongs to no key, such as search indexes. A copy of keys
+//! does not carry such data.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +45,7 @@ impl Modules {
     }
 }
 
-/// Names for an operator.
+/// Joins names with commas for a message, which is cut after 2000 characters.
 pub(crate) fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
     format!("{:.2000}", Vec::from_iter(names.into_iter().map(String::as_str)).join(", "))
 }

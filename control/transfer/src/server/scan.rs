@@ -26,7 +26,7 @@ pub(crate) struct Scan {
     pattern: Option<Vec<u8>>,
     kind: Option<String>,
     is_over: bool,
-    /// The keys so far, of all slots.
+    /// The number of keys that were scanned so far, of all slots.
     pub(crate) seen: u64,
 }
 
@@ -133,7 +133,7 @@ pub(crate) async fn sizes(
     Ok(answers.iter().map(|answer| answer.as_integer()?.try_into().ok()).collect())
 }
 
-/// An estimate by the number of elements, for servers without MEMORY USAGE.
+/// Estimates the sizes of keys from their numbers of elements, for servers without MEMORY USAGE.
 pub(crate) async fn lengths(
     conn: &mut ServerConn,
     keys: &[Vec<u8>],

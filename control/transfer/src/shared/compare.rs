@@ -38,7 +38,7 @@ pub(crate) const COMPARED_TYPES: [&str; 6] = ["string", "hash", "set", "list", "
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Counterpart {
     Missing,
-    /// It is too large, or has a type whose content is unknown.
+    /// The key is too large, or has a type whose content is unknown.
     Incomparable,
     Comparable,
 }
@@ -121,7 +121,7 @@ pub(crate) async fn fingerprints(
             "set" => questions.push(&[b"SMEMBERS", key]),
             "list" => questions.push(&[b"LRANGE", key, b"0", b"-1"]),
             "zset" => questions.push(&[b"ZRANGE", key, b"0", b"-1", b"WITHSCORES"]),
-            // All entries, which a count of 0 means.
+            // A count of 0 means all entries.
             "stream" => questions.push(&[b"XINFO", b"STREAM", key, b"FULL", b"COUNT", b"0"]),
             _ => questions.push(&[b"EXISTS", key]),
         }
@@ -187,7 +187,8 @@ fn fingerprint(kind: &str, expires: bool, content: &Value) -> Option<u64> {
     (!is_deleted).then(|| hasher.finish())
 }
 
-/// Versions differ in the number of digits, and in the sign of zero.
+/// The bits of a score, for comparing it. Its text cannot be compared, because versions differ in the number
+/// of digits, and in the sign of zero.
 pub(crate) fn score_bits(score: &[u8]) -> Option<u64> {
     String::from_utf8_lossy(score).parse::<f64>().ok().map(|score| (score + 0.0).to_bits())
 }

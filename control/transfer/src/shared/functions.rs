@@ -27,12 +27,13 @@ const CHANGE_PAUSE: Duration = Duration::from_millis(20);
 /// The library by which an import marks its groups (`import/mark.rs`). It is not copied, compared or loaded.
 pub const IMPORT_MARK: &str = "keyway_import";
 
-/// Each with its name and its code.
+/// Function libraries, each with its name and its code.
 pub(crate) type Libraries = BTreeSet<(String, Vec<u8>)>;
 
 /// Loads all libraries of the source that the target does not have in the same version. Returns their names.
 ///
-/// `earlier` is the result of an earlier call. The target loses those of them that the source has deleted since.
+/// `earlier` is the result of an earlier call. Libraries in it that the source has deleted since are deleted
+/// on the target, too.
 pub(crate) async fn copy(
     source: &mut ServerConn,
     target: &mut ServerConn,
@@ -66,7 +67,7 @@ pub(crate) async fn copy(
         }
         passes += 1;
         for name in outdated {
-            // Fails if a client has deleted it meanwhile.
+            // The reply is ignored, because a client may have deleted the library meanwhile.
             target.ask(&[b"FUNCTION", b"DELETE", name.as_bytes()], ANSWER_TIMEOUT).await?;
             info!(
                 log,
@@ -125,7 +126,8 @@ pub(crate) async fn libraries(
     Ok(answer.as_array().map(|all| all.iter().filter_map(library).collect()))
 }
 
-/// Fails if the server only refuses the request for the moment.
+/// Sends a `FUNCTION LIST` request, and returns the reply, which may be an error reply. Fails if the server
+/// only refuses the request for the moment.
 pub(crate) async fn list(server: &mut ServerConn, request: &[&[u8]]) -> Result<Value, ServerError> {
     let answer = server.ask(request, ANSWER_TIMEOUT).await?;
     let is_temporary = |reply: &&str| reply.starts_with("BUSY") || reply.starts_with("LOADING");

@@ -34,7 +34,7 @@ impl TransferLimits {
         self.rate.replace(RateLimiter::new(keys_per_second, bytes_per_second));
     }
 
-    /// Whether so many keys or bytes are a tenth of a second.
+    /// Whether this many keys or bytes use up the limit of a tenth of a second.
     pub(crate) fn is_batch(&self, keys: u64, bytes: u64) -> bool {
         let RateLimiter { keys_per_second, bytes_per_second, .. } = *self.rate.borrow();
         (1..=10 * keys).contains(&keys_per_second) || (1..=10 * bytes).contains(&bytes_per_second)

@@ -16,13 +16,13 @@ const NAME_BYTES_MAX: usize = 128;
 const NAMES_MIN: usize = 64;
 const NAMES_MAX: usize = 4096;
 
-/// A report has so many prefixes that are not within another one.
+/// The most prefixes in a report that are not within another prefix.
 const LISTED_MAX: usize = 20;
 
-/// A prefix within another one is listed if it has this part of all bytes.
+/// A prefix within another one is listed if it has at least one in this many of all bytes.
 const LISTED_PART: u64 = 20;
 
-/// An estimate does not expect further keys like one of this size.
+/// A key of at least this size is rare: an estimate does not expect further keys like it.
 const RARE_BYTES: u64 = 1 << 20;
 
 const DEADLINES: [(u64, &str); 4] = [
@@ -53,7 +53,7 @@ type Counted = (u64, bool);
 struct Sum {
     usual: Amount,
     rare: Amount,
-    /// What it may have had before it was dropped from its list.
+    /// The bytes that this sum may have had before it was dropped from its list.
     dropped: u64,
 }
 
@@ -97,7 +97,7 @@ impl Sums {
 pub struct Tally {
     group: u16,
     names_max: usize,
-    /// The keys of the server at the start. `None`: all were read.
+    /// The number of keys that the server had at the start. `None` when all keys have been read.
     expected: Option<u64>,
     all: Sum,
     prefixes: Sums,
@@ -107,7 +107,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// For one of so many groups.
+    /// An empty tally for `group`, which is one of `groups` groups that share the memory for prefixes.
     #[must_use]
     pub fn new(group: u16, groups: usize) -> Self {
         let names_max = (PREFIXES_MAX / groups.max(1)).clamp(NAMES_MIN, NAMES_MAX);
@@ -164,13 +164,13 @@ impl Tally {
         }
     }
 
-    /// The keys that were read.
+    /// The number of keys that were read.
     #[must_use]
     pub fn keys_read(&self) -> u64 {
         self.all.usual.keys.saturating_add(self.all.rare.keys)
     }
 
-    /// Whether these are all.
+    /// Whether all keys of the server have been read.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.expected.is_none()
@@ -234,7 +234,7 @@ fn part((name, Amount { keys, bytes }): &Named<'_>, depth: usize) -> MemoryPart 
     MemoryPart { name: name.escape_ascii().to_string(), depth, keys: *keys, bytes: *bytes }
 }
 
-/// The prefixes to list, of those that are sorted by their size.
+/// Chooses the prefixes to list. `all` is sorted by size, the largest first.
 fn outline(all: &[Named<'_>], total: u64) -> Vec<MemoryPart> {
     let is_outer = |(name, _): &&Named<'_>| prefixes_of(name, 0).next().is_none();
     let inner = all.iter().take_while(|(_, sum)| sum.bytes >= total / LISTED_PART);
@@ -248,7 +248,8 @@ fn outline(all: &[Named<'_>], total: u64) -> Vec<MemoryPart> {
     parts
 }
 
-/// Adds a prefix and those within it. If all its keys have a longer prefix, that replaces it.
+/// Adds a prefix and the prefixes within it. If all its keys share a longer prefix, the longer one replaces
+/// it.
 fn list(prefix: &Named<'_>, depth: usize, inner: &[&Named<'_>], parts: &mut Vec<MemoryPart>) {
     let is_child = |other: &&&Named<'_>| prefixes_of(other.0, 0).last() == Some(prefix.0);
     if let Some(same) = inner.iter().filter(is_child).find(|child| child.1.keys == prefix.1.keys) {

@@ -1,6 +1,7 @@
 //! Fingerprints that also contain the deadlines of fields and the pending entries of consumer groups.
 //!
-//! A value is read in pages, so its size does not matter. One that changes meanwhile gets an arbitrary fingerprint.
+//! A value is read in pages, so its size does not matter. A value that changes meanwhile gets an arbitrary
+//! fingerprint.
 //!
 //! Bounds: about [`PAGE_ELEMENTS`] elements or [`PAGE_BYTES`] bytes at once.
 
@@ -101,7 +102,7 @@ async fn add_scan(
                 let count = pairs.len().to_string();
                 let head = [b"HPEXPIRETIME", key, b"FIELDS", count.as_bytes()].into_iter();
                 let request = Vec::from_iter(head.chain(pairs.iter().map(|[name, _]| *name)));
-                // A server without such deadlines refuses it.
+                // A server without deadlines of fields refuses this request.
                 let deadlines = conn.ask(&request, ANSWER_TIMEOUT).await?;
                 let mut deadlines = deadlines.as_array().unwrap_or_default().iter();
                 for pair in pairs {
