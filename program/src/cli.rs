@@ -84,7 +84,8 @@ pub(crate) struct Cli {
 }
 
 impl Cli {
-    /// The arguments. For commands that a proxy and a dashboard both execute, a flag overrides a variable.
+    /// Reads the arguments. For commands that both a proxy and a dashboard can execute, a flag overrides an
+    /// environment variable.
     pub(crate) fn read(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut cli = Self::from_arg_matches(matches)?;
         if let (Some(Command::Setup(args)), Some((_, setup))) = (&cli.command, matches.subcommand())
@@ -400,14 +401,10 @@ pub(crate) struct LogArgs {
     )]
     pub(crate) log: Option<String>,
     /// Minimum log level: error, warn, info, debug or none [default: info]
-    #[arg(
-long, value_name = "LEVEL", value_parser = values::log_level
-    )]
+    #[arg(long, value_name = "LEVEL", value_parser = values::log_level)]
     pub(crate) log_level: Option<String>,
     /// Log format: term (text) or json (one object per line) [default: term]
-    #[arg(
-long, value_name = "FORMAT", value_parser = NonEmptyStringValueParser::new()
-    )]
+    #[arg(long, value_name = "FORMAT", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) log_format: Option<String>,
 }
 

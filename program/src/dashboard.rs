@@ -51,7 +51,7 @@ pub(crate) fn run(
     log_file: Option<LogFile>,
 ) -> anyhow::Result<()> {
     log_panics(log.clone());
-    // It keeps connections to every server.
+    // A dashboard keeps connections to every server.
     rlimit::increase_nofile_limit(u64::MAX).context("raise the open files limit")?;
     crate::process::runtime::block_on(async {
         start_process_tasks(log_file, log)?;
@@ -150,7 +150,7 @@ fn directory(config: &DashboardConfig) -> anyhow::Result<std::path::PathBuf> {
     path.context("find a directory for the product: set `state_dir` or $HOME")
 }
 
-/// The directory of the product, together with the one from which the product may have to move.
+/// Where the product is stored, together with the directory from which it may have to move there.
 pub(crate) fn relocation(config: &DashboardConfig) -> anyhow::Result<Relocation> {
     Ok(Relocation {
         product_name: config.product_name.clone(),

@@ -22,11 +22,11 @@
 //! address for clients. The new process takes over this socket, too.
 //!
 //! * [`old`]: the side of the process that is replaced;
-//! * [`new`]: the other one;
+//! * [`new`]: the side of the process that replaces it;
 //! * [`link`]: the messages, and [`mod@format`]: their version;
 //! * [`progress`]: whether this process can be replaced now;
 //! * [`sets`]: changes of the in-sync sets, which do not end the old process;
-//! * [`services`]: the same for a process with several services;
+//! * [`services`]: the hot restart of a process with several services;
 //! * [`spawn`]: starts a new process on SIGUSR2, with [`detach`].
 
 pub(crate) mod detach;
@@ -75,10 +75,10 @@ struct Begin {
     /// The newest format that the new process reads.
     #[serde(default)]
     format_max: Format,
-    /// Whether it also takes the sockets of `tls_listen` and `unix_socket`.
+    /// Whether the new process also takes the sockets of `tls_listen` and `unix_socket`.
     #[serde(default)]
     takes_other_sockets: bool,
-    /// Whether it sends new in-sync sets.
+    /// Whether the new process sends new in-sync sets.
     #[serde(default)]
     shares_sets: bool,
 }
@@ -99,14 +99,14 @@ impl Begin {
 /// What the old process sends.
 #[derive(Debug, Serialize, Deserialize)]
 enum Answer {
-    /// With the sockets for clients, for the admin API and for new processes, and the lock if there is a
-    /// `state_dir`.
+    /// The answer to `Begin`. It carries the sockets for clients, for the admin API and for new processes,
+    /// and the lock if there is a `state_dir`.
     Offer(Offer),
     /// The proxy cannot be replaced now.
     Refused(String),
-    /// With the scripts of clients.
+    /// The answer to `Take`. Its data has the scripts of clients.
     Slots(Box<TakenSlots>),
-    /// With the socket of the client, and its unprocessed bytes.
+    /// A client that is handed over, with its socket and its unprocessed bytes.
     Client(HandedState),
     /// Like [`Self::Client`], for a client to which the old process still writes.
     Subscriber { state: HandedState, subscriptions: HandedSubscriptions },
@@ -128,7 +128,7 @@ struct Offer {
     /// The number of further sockets for clients, which follow all other descriptors.
     #[serde(default)]
     other_sockets: usize,
-    /// Whether it accepts new in-sync sets.
+    /// Whether the old process accepts new in-sync sets.
     #[serde(default)]
     shares_sets: bool,
 }
@@ -139,20 +139,20 @@ struct TakenSlots {
     epoch: u64,
     slots: SavedState,
     next_client_id: u64,
-    /// Those that a dashboard has set.
+    /// The Sentinels that a dashboard has set.
     sentinels: Vec<String>,
-    /// Where it gets its lease, if a dashboard demands one.
+    /// Where the proxy gets its lease, if a dashboard demands one.
     #[serde(default)]
     lease: Option<LeaseForm>,
     /// For how long the dashboards have extended this lease, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     granted_ms: Option<u64>,
-    /// The processes that it may use as primaries.
+    /// The processes that the proxy may use as primaries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     primaries: Option<PrimariesForm>,
     #[serde(default)]
     password: Option<ChangedPassword>,
-    /// A migration needs a confirmation if clients run scripts.
+    /// The counted calls of scripts. A migration needs a confirmation if clients run scripts.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     script_calls: BTreeMap<String, u64>,
     /// The records for the advice about placement rules.
@@ -161,7 +161,7 @@ struct TakenSlots {
     /// The servers that must confirm writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     durability: Option<routing::durability::DurabilityForm>,
-    /// The dashboard that it has joined.
+    /// The dashboard that the proxy has joined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     joined: Option<admin_api::generation::Joined>,
 }

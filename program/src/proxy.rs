@@ -77,7 +77,8 @@ pub(crate) fn run(
     })
 }
 
-/// Starts the tasks that a process needs once. The caller reports to the result when SIGUSR2 can be handled.
+/// Starts the tasks that a process needs once. The caller reports to the returned [`Progress`] when SIGUSR2
+/// can be handled.
 pub(crate) fn start_process_tasks(
     log_file: Option<LogFile>,
     log: &Logger,
@@ -103,8 +104,8 @@ pub(crate) async fn serve(
     let progress = host.progress();
     let product = host.banner();
     let (dashboard, mut old, sockets, host) = host.parts();
-    // Without slots, the proxy waits for a dashboard.
     let source = slots.source();
+    // Without slots, the proxy waits for a dashboard.
     let is_managed = slots.source() == SlotsSource::Dashboard;
     let (mut settings, given) = slots.apply(config, security)?;
     let (mut start, backends) =
@@ -134,8 +135,13 @@ pub(crate) async fn serve(
     let admin = AdminParts { socket: listeners.admin.into_std()?, identity, log_level };
     let online = if is_managed { Online::Later } else { Online::AfterMoves };
     let mut launch = Launch::new(start, online, dashboard.is_some());
-    let list = if dashboard.is_some() { state_dir.as_deref() } else { None };
-    launch.registration.set_former_processes(processes::ended(list, &model, old.is_some(), &log));
+    let processes_dir = if dashboard.is_some() { state_dir.as_deref() } else { None };
+    launch.registration.set_former_processes(processes::ended(
+        processes_dir,
+        &model,
+        old.is_some(),
+        &log,
+    ));
     let registrar = Registrar::new(dashboard, &model, &launch.registration, &shared, &log);
     let taken = match &mut old {
         Some(old) => Some(old.take_slots(source, &backends, &mut launch, &shared).await?),
@@ -187,7 +193,7 @@ fn shared_state(
     Ok((shared, records))
 }
 
-/// Names the connections to servers after the model of the proxy, and returns that.
+/// Names the connections to servers after the model of the proxy, and returns the model.
 fn name_connections(shared: &Shared, Identity { model, .. }: &Identity) -> admin_api::Model {
     shared
         .connection_name
@@ -205,7 +211,9 @@ async fn run_to_end(
     shared: &Shared,
     log: &Logger,
 ) -> anyhow::Result<()> {
-    records.iter().for_each(|file| drop(net::spawn(Arc::clone(file).keep_saving())));
+    if let Some(file) = &records {
+        drop(net::spawn(Arc::clone(file).keep_saving()));
+    }
     let failed = async {
         tokio::select! {
             error = registrar.run(progress) => error,
@@ -274,7 +282,8 @@ fn create_pidfile(config: &Config, old: Option<&OldProcess>) -> anyhow::Result<O
     config.pidfile.as_deref().map(PidFile::create).transpose()
 }
 
-/// The proxy already serves clients, so an error does not end it.
+/// Replaces the pidfile of the old process. An error is only logged, because the proxy already serves
+/// clients.
 pub(crate) fn replace_pidfile(path: &Path, log: &Logger) -> Option<PidFile> {
     PidFile::replace(path)
         .inspect_err(|error| {
@@ -403,7 +412,8 @@ pub(crate) struct Signals {
 
 impl Signals {
     pub(crate) fn new() -> std::io::Result<Self> {
-        // The handler stays. With it, a write beyond `ulimit -f` fails like one to a full disk, and does not end the process.
+        // The handler stays installed after the drop. With it, a write beyond `ulimit -f` fails like a write
+        // to a full disk, and does not end the process.
         drop(signal(SignalKind::from_raw(libc::SIGXFSZ))?);
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,

@@ -9,7 +9,7 @@
 //! |-------------|----------------------------------------------------------|
 //! | `checks.rs` | refuses a start with the servers of another product      |
 //! | `child.rs`  | starts, restarts and stops the dashboard                 |
-//! | `parent.rs` | the same link, as the dashboard uses it                  |
+//! | `parent.rs` | what the dashboard does for its parent                   |
 
 mod checks;
 mod child;
@@ -101,7 +101,7 @@ pub(crate) fn run(
             )) => result,
             never = supervised => match never {},
         };
-        // ORDER: the proxy has signed off.
+        // ORDER: the dashboard stops last, after the proxy has signed off.
         child.stop().await;
         result.map(|()| progress)
     })

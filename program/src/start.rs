@@ -51,7 +51,7 @@ pub(crate) enum RefusedStart {
     MissingServers {
         /// The servers that are not given.
         missing: Vec<BackendAddr>,
-        /// These and the given ones.
+        /// The missing servers and the given ones.
         all: Vec<BackendAddr>,
         /// The directory with the saved slots.
         dir: PathBuf,
@@ -273,7 +273,7 @@ fn open(place: &Place, log: &Logger) -> anyhow::Result<(Option<State>, SavedSlot
         ),
         (Err(error), Place::Default(_)) => {
             warn_unusable(path, &error.into(), log);
-            // It may be readable, and the slots may have changed since the first start.
+            // The directory may still be readable, and its slots may have changed since the first start.
             let saved = SavedSlots::read(path);
             let saved = saved.or_else(|error| match error.downcast_ref() {
                 Some(StateError::Io { .. }) => Ok(SavedSlots::default()),
@@ -295,7 +295,8 @@ fn warn_unusable(path: &Path, error: &anyhow::Error, log: &Logger) {
     );
 }
 
-/// Returns the saved slots, or `None` if the given ones have to be used. See the module.
+/// Returns the saved slots, or `None` if the given ones have to be used. Fails if the given slots contradict
+/// the saved ones; the table at the top of this file lists the cases.
 fn choose(
     source: Source,
     given: &SlotTable,

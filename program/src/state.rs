@@ -49,7 +49,7 @@ const PLAIN_FORMAT: u64 = 1;
 /// The name of the file that marks the slots as those of a dashboard.
 pub(crate) const JOINED_FILE: &str = "dashboard.json";
 
-/// The format of that file.
+/// The format of [`JOINED_FILE`].
 const JOINED_FORMAT: u64 = 1;
 
 /// The name of the file with the last slots before the proxy joined a dashboard.
@@ -72,7 +72,7 @@ pub(crate) struct State {
 pub(crate) struct SavedSlots {
     /// The current slots.
     pub(crate) current: Option<SlotTable>,
-    /// Those of the first start. Unknown if the first start was with an older version or without slots.
+    /// The slots of the first start. Unknown if the first start was with an older version or without slots.
     pub(crate) first: Option<SlotTable>,
 }
 
@@ -170,7 +170,8 @@ impl State {
         })
     }
 
-    /// The first write moves the old slots away.
+    /// Returns the function that writes [`JOINED_FILE`]. Its first write renames the saved slots to
+    /// [`OLD_SLOTS_FILE`].
     fn write_joined(&self) -> SaveJoined {
         let path = self.dir.file(JOINED_FILE);
         let slots = self.slots_file();
@@ -181,7 +182,8 @@ impl State {
             let is_first = !path.try_exists()?;
             let file = JoinedFile { format: JOINED_FORMAT, joined: joined.clone() };
             let text = serde_json::to_vec_pretty(&file)?;
-            // ORDER: without both files, the next start would be a first start.
+            // ORDER: the registration is written before the slots are renamed. If neither file existed, the
+            // next start would be a first start.
             state_file::replace(&path, &text).map_err(std::io::Error::other)?;
             if is_first && slots.try_exists()? {
                 std::fs::rename(&slots, &old_slots)
@@ -197,7 +199,7 @@ impl State {
         let writer = Arc::clone(&self.writer);
         let is_managed = Arc::clone(&self.is_managed);
         Arc::new(move |table| {
-            // Other proxies rely on a saved lock.
+            // An open lock is never saved in the background, because other proxies rely on it being saved.
             if !is_managed.load(Ordering::Relaxed) || table.locks().iter().any(SlotLock::is_open) {
                 return write(table);
             }
@@ -317,7 +319,8 @@ pub(crate) struct SavedState {
     placement: Option<SavedPlacement>,
 }
 
-/// With rules, it is a text: versions that ignore the format of a file show it in their error.
+/// The field `locks` of a slot file. With placement rules it is a text, which versions that ignore the format
+/// of a file show in their error.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 enum PlainLocks {

@@ -6,7 +6,7 @@ use admin_api::product::ProductReport;
 use admin_api::times::rfc3339;
 use transfer::megabytes;
 
-/// Empty if the product has no backup.
+/// The last backup and the last proven restore. Empty if the product has no backup.
 pub(super) fn status(report: &ProductReport) -> String {
     let Some(time) = report.last_backup else { return String::new() };
     let mut text = format!("\nlast backup of the keys: {}", date(time));

@@ -18,7 +18,7 @@ pub(crate) async fn choose_dashboard(addrs: &[String]) -> Option<String> {
         questions.spawn_local(async move {
             let request = HttpClient::new(ANSWER_TIMEOUT)
                 .request(Method::GET, &url_of(&addr, "/api/keyway/events?limit=0"));
-            // Also a request to sign in is an answer.
+            // A demand to sign in (401) also counts as an answer.
             send(request, Vec::new(), ANSWER_TIMEOUT)
                 .await
                 .map(|response| (addr, matches!(response.status, 200 | 401)))

@@ -4,7 +4,7 @@ use admin_api::keys::{ImportFeed, ImportPhase, ImportReport};
 
 use super::text::printable;
 
-/// One line.
+/// The progress of an import, as one line.
 pub(crate) fn progress(import: &ImportReport) -> String {
     let left =
         import.seconds_left.map(|seconds| format!(", about {seconds} s left")).unwrap_or_default();
@@ -24,7 +24,7 @@ pub(crate) fn progress(import: &ImportReport) -> String {
     }
 }
 
-/// Several lines.
+/// The progress, sources, warnings and problems of an import, as several lines.
 pub(crate) fn status(import: &ImportReport) -> String {
     let mut lines = vec![format!("import: {}", progress(import))];
     lines.extend(import.sources.iter().map(|(addr, feed)| match feed {

@@ -131,7 +131,7 @@ fn name(part: &MemoryPart) -> &str {
     if part.name.is_empty() { "(no prefix)" } else { &part.name }
 }
 
-/// Unknown if a server has not told its number of keys.
+/// The share of the keys that were read. It is unknown if a server has not reported its number of keys.
 fn share_read(groups: &[MeasuredGroup]) -> String {
     if groups.iter().any(|group| !group.is_complete && group.keys == 0) {
         return "an unknown part".to_owned();

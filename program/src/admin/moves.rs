@@ -50,7 +50,7 @@ pub(crate) fn table(moves: &[MoveReport], has_colours: bool) -> String {
     let mut rows = heads(["MOVE", "STATE", "SLOTS", "TARGET", "DONE", "KEYS", "ERROR OR REASON"]);
     rows.extend(moves.iter().map(|report| {
         let Progress { slots_done, slots_total, .. } = report.progress;
-        // Such as the stray keys that a cancelled move has left.
+        // An ended move shows its warning, for example about the stray keys that a cancelled move has left.
         let last_warning = if report.ended_at.is_some() { report.warning.as_deref() } else { None };
         vec![
             Cell::text(&report.id.to_string()),

@@ -50,7 +50,7 @@ pub(crate) fn status(report: &ProductReport, has_colours: bool) -> String {
         "on" => "a replica replaces a dead primary",
         "advise" => "a dead primary is reported, but not replaced",
         "off" => "the dashboard does not watch the primaries",
-        // Earlier versions do not report it.
+        // Earlier versions do not report the mode of failover.
         _ => return text,
     };
     text.push_str(&format!("\nfailover: {} ({effect})\n", report.failover));
@@ -97,7 +97,7 @@ fn problems(report: &ProductReport, has_colours: bool) -> String {
     let line = |kind: &str, text: &str, mark| {
         lay_out(&[vec![Cell::text(&format!("{kind}: {text}")).mark(mark)]], has_colours)
     };
-    // In the order of `details`.
+    // Problems come before warnings, as in `details`, because incidents refer to them by their index.
     let problems = report.problems.iter().map(|text| ("problem", text, Mark::Bad));
     let warnings = report.warnings.iter().map(|text| ("warning", text, Mark::Odd));
     let mut all: BTreeMap<usize, _> = problems.chain(warnings).enumerate().collect();

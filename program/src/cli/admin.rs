@@ -59,7 +59,7 @@ pub(crate) struct AdminArgs {
     /// Settings file of `keyway serve`, a proxy or a dashboard, with its addresses and passwords
     #[arg(short, long, value_name = "FILE", env = "KEYWAY_CONFIG", global = true)]
     pub(crate) config: Option<PathBuf>,
-    /// Only the environment names that file, so it may be meant for another command.
+    /// Only the environment names the settings file, so the file may be meant for another command.
     #[arg(skip)]
     pub(crate) is_config_inherited: bool,
     /// The command line names a dashboard, and no proxy of the environment is asked.
@@ -102,7 +102,8 @@ pub(crate) struct AdminArgs {
 }
 
 impl AdminArgs {
-    /// Whether they choose a proxy. In the container of a dashboard, KEYWAY_ADMIN is only the address on which one would listen.
+    /// Whether the arguments choose a proxy. In the container of a dashboard, KEYWAY_ADMIN is only the
+    /// address on which a proxy would listen.
     pub(crate) fn names_proxy(&self) -> bool {
         self.proxy.iter().any(|proxy| !proxy.as_str().starts_with("0.0.0.0:"))
     }

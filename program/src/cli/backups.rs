@@ -73,7 +73,7 @@ impl BackupCommand {
         }
     }
 
-    /// What it restores.
+    /// The arguments of the command, if it restores a file.
     pub(crate) fn restored(&self) -> Option<&RestoreArgs> {
         match self {
             Self::Restore(args) | Self::State { command: StateCommand::Restore(args) } => {

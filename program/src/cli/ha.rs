@@ -86,7 +86,8 @@ pub(crate) struct HaArgs {
     pub(crate) logs: LogArgs,
 }
 
-/// A server may not answer for a moment, for example while it forks.
+/// Parses `--after`, which must be at least 2 s: a server may not answer for a moment, for example while it
+/// forks.
 fn after(text: &str) -> Result<Duration, values::InvalidValue> {
     let time = values::seconds(text)?;
     if time.as_secs() < 2 {

@@ -75,7 +75,8 @@ pub(crate) fn drain_time() -> Duration {
         .unwrap_or(DRAIN_DEFAULT)
 }
 
-/// The arguments of `keyway proxy` for a command line of Samaritan, with the program in front. `None`: it is another one.
+/// Translates a command line of Samaritan into the arguments of `keyway proxy`, with the program in front.
+/// Returns `None` for any other command line.
 pub(crate) fn translated(arguments: &[OsString]) -> Option<Vec<OsString>> {
     let (program, given) = arguments.split_first()?;
     let is_link = Path::new(program).file_name().is_some_and(|name| name == "samaritan");

@@ -94,13 +94,13 @@ pub(crate) fn read_secret(path: &str) -> Result<String, String> {
         Failure::Usage(_) | Failure::Status(_) => format!("read `{path}`"),
     })?;
     match text.trim_end_matches(['\r', '\n']) {
-        // That would mean "no password".
+        // An empty secret would mean "no password".
         "" => Err(format!("`{path}` is empty")),
         secret => Ok(secret.to_owned()),
     }
 }
 
-/// A secret of the command line, or else that in the file which a variable names.
+/// The secret of the command line, or else the secret in the file that an environment variable names.
 pub(crate) fn given_or_from_file(
     given: Option<&str>,
     variable: &str,

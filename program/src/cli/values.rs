@@ -1,4 +1,4 @@
-//! The parsers of arguments. They use those of the settings, so both accept the same forms.
+//! The parsers of arguments. They use the parsers of the settings, so both accept the same forms.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -27,7 +27,8 @@ fn addr(peer: Peer, text: &str) -> Result<BackendAddr, InvalidValue> {
     addr.parse::<BackendAddr>().map_err(InvalidValue::new)
 }
 
-/// With a scheme for TLS, the result [is marked](BackendAddr::is_tls).
+/// Parses an address that may have a scheme for TLS, in which case the result [is
+/// marked](BackendAddr::is_tls).
 fn secure_addr(peer: Peer, text: &str) -> Result<BackendAddr, InvalidValue> {
     let addr = peer.secure_addr(text).map_err(InvalidValue::new)?;
     addr.parse::<BackendAddr>().map_err(InvalidValue::new)
@@ -185,7 +186,7 @@ pub(super) fn word<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, Inva
     serde_json::from_value(config::plain_word(text).into()).map_err(InvalidValue::new)
 }
 
-/// Gives an error of `config` a subject. There, it follows the name of a setting.
+/// Puts "it" before an error of `config`, whose text is written to follow the name of a setting.
 fn as_sentence(error: impl Display) -> InvalidValue {
     InvalidValue::new(format_args!("it {error}"))
 }

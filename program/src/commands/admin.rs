@@ -50,7 +50,7 @@ async fn run_async(
 ) -> Result<(), Failure> {
     if let AdminCommand::Product(command) = &args.command {
         let dashboard = match command {
-            // It needs no dashboard. Only a trial restore reports its result to one.
+            // `keys check` needs no dashboard. Only a trial restore reports its result to one.
             ProductCommand::Keys { command: KeysCommand::Check(check) } => {
                 if check.load_into.is_some()
                     && let Ok(addr) = target::dashboard(args, config.as_ref()).await
@@ -163,7 +163,8 @@ async fn run_for_all_proxies(args: &AdminArgs, config: Option<&Config>) -> Resul
     Ok(output::print(text.as_bytes())?)
 }
 
-/// The first proxy runs a command for all, but each changes its own records.
+/// Runs a `placement` command. The first proxy runs it for all proxies, except `dismiss` and `vouch`, for
+/// which each proxy changes its own records.
 async fn run_placement(
     args: &AdminArgs,
     command: &PlacementCommand,
@@ -180,7 +181,7 @@ async fn run_placement(
     placement::run(&Owner::Proxy(&proxy, super::slots::others(args)), command, args.json).await
 }
 
-/// Runs a command that a proxy could run, too.
+/// Sends a command to the dashboard that, without a dashboard, a proxy would run.
 async fn run_on_dashboard(
     args: &AdminArgs,
     addr: &BackendAddr,
@@ -255,7 +256,7 @@ async fn request(
             put(proxy, &format!("loglevel/{{xauth}}/{}", level.to_ascii_uppercase())).await
         }
         AdminCommand::Reset => put(proxy, "stats/reset/{xauth}").await,
-        // These have their own function.
+        // These commands do not get here: `product::run` and `run_placement` run them.
         AdminCommand::Product(_) | AdminCommand::Placement { .. } => {
             bail!("this command needs a dashboard")
         }

@@ -21,7 +21,9 @@ pub(crate) fn run() -> Result<(), Failure> {
     }
     let mut line = String::new();
     let read = stdin.lock().take(PASSWORD_BYTES_MAX + 1).read_line(&mut line);
-    terminal.map(|before| tcsetattr(&stdin, OptionalActions::Now, &before));
+    if let Some(before) = terminal {
+        let _ = tcsetattr(&stdin, OptionalActions::Now, &before);
+    }
     let password = line.trim_end_matches(['\r', '\n']);
     if read.context("read the password")? as u64 > PASSWORD_BYTES_MAX || password.is_empty() {
         return Err(anyhow!(

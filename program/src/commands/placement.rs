@@ -28,7 +28,8 @@ use crate::process::output::{Failure, has_colours};
 const STATUS_UNKNOWN: u8 = 3;
 const STATUS_NOT_READY: u8 = 4;
 
-/// A request that fails after this time has only timed out, and its change continues. It is then polled for up to an hour.
+/// A request that fails after this time has only timed out, and its change continues. The command then polls
+/// the rules for up to an hour.
 const REQUEST_TIME: Duration = Duration::from_secs(50);
 const POLL_PAUSE: Duration = Duration::from_secs(1);
 const POLLS_MAX: usize = 3600;
@@ -36,7 +37,7 @@ const POLLS_MAX: usize = 3600;
 /// The process that has the rules.
 pub(super) enum Owner<'a> {
     Dashboard(product::Client<'a>),
-    /// With the admin addresses of the other proxies.
+    /// A proxy, with the admin addresses of the other proxies.
     Proxy(&'a Proxy, Vec<String>),
 }
 
@@ -111,7 +112,7 @@ impl Owner<'_> {
         Ok(advice)
     }
 
-    /// Returns the number of the records that it has removed.
+    /// Removes the records of some requests, and returns how many were removed.
     async fn dismiss(&self, records: Dismissal) -> Result<u64> {
         match self {
             Self::Dashboard(dashboard) => {
@@ -146,7 +147,8 @@ impl Owner<'_> {
         if args.dry_run {
             return plan.inspect(|plan| plan.risk.iter().for_each(|text| warn(text))).map(Some);
         }
-        // Earlier versions have no plans, and the change reports any other error again.
+        // A failed plan does not stop the change: earlier versions have no plans, and the change reports any
+        // other error again.
         let RuleEdit { add, remove, before, replace } = edit.clone();
         let begun = Instant::now();
         let order = Order::ChangePlacement { add, remove, before, replace };

@@ -143,7 +143,8 @@ async fn events(
     Ok(product::events(&events, output::has_colours()))
 }
 
-/// Tries all servers, so that one refusal shows everything that `--yes` would delete.
+/// Synchronizes each server, even after a refusal, so that one error shows everything that `--yes` would
+/// delete.
 async fn synchronize(
     dashboard: &Client<'_>,
     servers: &[BackendAddr],
@@ -232,7 +233,8 @@ async fn rebalance(
     Ok(if is_json { body } else { product::plan(&plan, by, is_confirmed) })
 }
 
-/// Earlier versions do not have this order, and the rebalance reports any other failure itself.
+/// Warns about crowded slots. Errors are ignored: earlier versions do not have this order, and the rebalance
+/// reports any other failure itself.
 async fn warn_of_crowded_slots(dashboard: &Client<'_>) {
     if let Ok(body) = dashboard.order(&Order::FindCrowdedSlots).await
         && let Ok(text) = admin_api::from_json::<String>(&body)

@@ -158,7 +158,7 @@ struct Started {
     id: u64,
 }
 
-/// Fails if the move would end the time of a single server, and clients use commands that need it.
+/// Fails if the move would put slots on a second server while clients use commands that need a single server.
 async fn check_readiness(proxy: &Proxy, others: &[String], args: &MoveArgs) -> Result<()> {
     // Older proxies have no such report.
     let Ok(body) = proxy.page(READINESS_PATH, &[]).await else { return Ok(()) };
@@ -175,9 +175,9 @@ async fn check_readiness(proxy: &Proxy, others: &[String], args: &MoveArgs) -> R
         return Ok(());
     }
     let advice = super::placement::Owner::Proxy(proxy, others.to_vec()).advice().await;
-    advice
-        .iter()
-        .for_each(|advice| show(&super::placement::offer(advice, io::stderr().is_terminal())));
+    if let Ok(advice) = &advice {
+        show(&super::placement::offer(advice, io::stderr().is_terminal()));
+    }
     bail!(
         "these commands will fail, because their keys will be on several servers: add placement \
          rules (docs/clients/frameworks.md), or add --yes to move the slots anyway"

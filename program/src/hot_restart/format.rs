@@ -26,10 +26,10 @@ pub(crate) struct Format(u32);
 pub(super) struct NewerFormat(Format);
 
 impl Format {
-    /// The newest one that this version reads and writes.
+    /// The newest format that this version reads and writes.
     pub(super) const NEWEST: Self = Self(5);
 
-    /// The format for a process that reads at most this one.
+    /// The newest format that both processes read, if `self` is the newest one of the other process.
     pub(super) fn common(self) -> Self {
         self.min(Self::NEWEST)
     }

@@ -56,7 +56,7 @@ impl Link {
         Ok(sockopt::socket_peercred(&self.0)?.pid.as_raw_nonzero().get())
     }
 
-    /// Fails if another user runs the other process. Root may do that.
+    /// Fails unless the same user or root runs the other process.
     pub(super) fn check_peer(&self) -> anyhow::Result<()> {
         let peer = sockopt::socket_peercred(&self.0).context("identify the other process")?;
         let own = rustix::process::geteuid();

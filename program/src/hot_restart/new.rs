@@ -37,7 +37,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the old process may take to end after it was asked to. Then it is killed.
 const END_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Clients of the old process that have not been handed over yet get ids below this distance.
+/// How many client ids the new process skips. They are left for the clients that the old process still
+/// accepts, so that no two clients get the same id.
 pub(crate) const CLIENT_ID_GAP: u64 = 1 << 20;
 
 /// The running proxy that this process replaces.
@@ -47,7 +48,7 @@ pub(crate) struct OldProcess {
     pub(crate) clients: TcpListener,
     pub(crate) admin: TcpListener,
     pub(crate) requests: UnixListener,
-    /// Its further sockets for clients.
+    /// The further sockets for clients: those of `tls_listen` and `unix_socket`.
     pub(crate) others: Vec<OwnedFd>,
     state_lock: Option<File>,
 }
@@ -127,7 +128,9 @@ impl OldProcess {
             is_cluster, epoch, slots, next_client_id, sentinels, lease, password, ..
         } = taken;
         shared.earlier_script_calls.get_or_init(|| taken.script_calls);
-        taken.key_usage.into_iter().for_each(|usage| shared.inherit_key_usage(usage));
+        if let Some(usage) = taken.key_usage {
+            shared.inherit_key_usage(usage);
+        }
         let sets = taken.durability.unwrap_or_default();
         shared.in_sync.set(&sets).context("read the in-sync replicas")?;
         shared.in_sync.settle(&sets);
@@ -152,7 +155,7 @@ impl OldProcess {
         launch.lease =
             lease.map_err(anyhow::Error::msg).context("read the lease of the running proxy")?;
         if let Some(terms) = &mut launch.lease {
-            // The old process has measured the time later.
+            // The old process has measured the remaining time after `asked`, so this end is not too late.
             terms.granted_until = taken.granted_ms.map(|ms| asked + Duration::from_millis(ms));
         }
         launch.online = if self.offer.is_online { Online::Now } else { Online::Later };
@@ -179,7 +182,7 @@ impl OldProcess {
         drop(sets);
         let asking = link.duplicate();
         let clients = {
-            // It must not be interrupted within a message.
+            // This future is never dropped early, because it must not be interrupted within a message.
             let mut receiving = std::pin::pin!(receive_clients(&mut link, || listener.clone()));
             tokio::select! {
                 received = &mut receiving => received,
@@ -200,7 +203,8 @@ impl OldProcess {
             Err(error) => {
                 warn!(log, "some clients of the old process have to connect again";
                     "error" => format!("{error:#}"));
-                // ORDER: it may still serve clients, so it must end before slots change.
+                // ORDER: the old process may still serve clients, so it must end before slots change.
+                // Otherwise two processes would use different slots.
                 kill(&offer, &log);
                 link.closed().await;
             }
@@ -219,7 +223,8 @@ pub(crate) struct Signals {
     end_timeout: Duration,
 }
 
-/// Creates both ends.
+/// Creates the channels between the topology, which gets the [`Predecessor`], and the task that continues the
+/// sessions.
 fn signals(shared: &Arc<Shared>) -> std::io::Result<(Predecessor, Signals)> {
     let (end, must_end) = oneshot::channel();
     let (ended, has_ended) = oneshot::channel();
@@ -233,7 +238,8 @@ fn signals(shared: &Arc<Shared>) -> std::io::Result<(Predecessor, Signals)> {
 async fn ask_for_end(link: std::io::Result<Link>, offer: &Offer, log: &Logger) {
     info!(log, "slots change: the old process has to end"; "pid" => offer.pid);
     if let Ok(mut link) = link {
-        // An error means that it has ended. The clients that it has handed over can still be received.
+        // An error means that the old process has ended. The clients that it has handed over can still be
+        // received.
         let _ = link.send(&Request::End, b"", &[]).await;
     }
 }
@@ -246,7 +252,7 @@ fn kill(offer: &Offer, log: &Logger) {
     );
     let pid = i32::try_from(offer.pid).ok().and_then(rustix::process::Pid::from_raw);
     let killed = pid.map(|pid| rustix::process::kill_process(pid, rustix::process::Signal::KILL));
-    // It may have ended already.
+    // The old process may have ended already.
     if let Some(Err(error)) = killed.filter(|killed| *killed != Err(rustix::io::Errno::SRCH)) {
         warn!(log, "it cannot be killed"; "error" => %error);
     }

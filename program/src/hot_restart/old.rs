@@ -38,7 +38,7 @@ pub(super) const PREPARE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long an update of slots may delay the replacement.
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long locked slots may delay it, and how often they are checked.
+/// How long locked slots may delay the replacement, and how often they are checked.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 const LOCK_CHECK_PERIOD: Duration = Duration::from_millis(50);
 
@@ -213,7 +213,7 @@ impl Replaceable {
         Ok(taken?.then_some((pid, format)))
     }
 
-    /// Returns the reason why the proxy cannot be replaced now.
+    /// Fails if the proxy cannot be replaced now.
     async fn check(&self, shares_sets: bool) -> Result<(), NotReplaceable> {
         if self.shared.settings.config.topology.is_in_coordinator() {
             return Err(NotReplaceable::InCoordinator);
@@ -325,8 +325,9 @@ impl Replaceable {
         refusals.into_iter().find_map(|(applies, text)| applies.then_some(text))
     }
 
-    /// Ends the updates of slots, if possible while no dashboard has locked any, and no rules or failovers are pending. Clients that wait for that could
-    /// not be handed over, and the update that unlocks them would end this process.
+    /// Ends the updates of slots. It first waits, up to [`LOCK_TIMEOUT`], until no dashboard has locked slots
+    /// and no change of rules or failover is pending. Clients that wait for one of these could not be handed
+    /// over, and the update that lets them continue would end this process.
     async fn freeze(&self) -> Result<SlotTable, MailboxError> {
         let deadline = Instant::now() + LOCK_TIMEOUT;
         let must_wait = |table: &SlotTable| {
@@ -366,7 +367,7 @@ pub(super) fn bind_requests(addr: &UnixAddr, log: &Logger) -> Option<StdUnixList
         .ok()
 }
 
-/// Returns the reason why the process cannot be replaced now, whatever its settings are.
+/// Fails if the process cannot be replaced now, whatever its settings are.
 pub(super) async fn check_process(progress: &Progress) -> Result<(), NotReplaceable> {
     if std::process::id() == 1 {
         return Err(NotReplaceable::FirstProcess);
@@ -420,11 +421,11 @@ pub(crate) enum Passed {
     MustEnd,
 }
 
-/// Returns the ids of subscribers, and whether they are released. BOUND: one task per client.
+/// Tasks that each return the id of a subscriber, and whether it is released. BOUND: one task per client.
 type Releases = JoinSet<(u64, bool)>;
 
 impl Successor {
-    /// Whether it can continue subscriptions.
+    /// Whether the successor can continue subscriptions.
     pub(crate) fn accepts_subscribers(&self) -> bool {
         match self {
             Self::Process(_, format) => format.has_subscribers(),

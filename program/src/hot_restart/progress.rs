@@ -16,7 +16,7 @@ use tokio::sync::watch;
 pub(super) enum Stage {
     Busy,
     Ready,
-    /// With the id of the new process.
+    /// The process with this id has replaced this one.
     Replaced(i32),
     Stopped,
 }
@@ -27,7 +27,7 @@ pub(super) struct State {
     is_offering: bool,
     /// The last process that SIGUSR2 has started.
     spawned: Option<i32>,
-    /// `Replaced` or `Stopped`.
+    /// The final stage, once it is reached: `Replaced` or `Stopped`.
     last: Option<Stage>,
 }
 
@@ -85,7 +85,7 @@ impl Progress {
     }
 }
 
-/// See [`Progress::offering`].
+/// Keeps the stage at `Busy` while a new process prepares. [`Progress::offering`] returns it.
 pub(super) struct Offering<'a>(&'a Progress);
 
 impl Drop for Offering<'_> {

@@ -39,7 +39,8 @@ use super::{Begin, Format};
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Request {
     Begin(Begin),
-    /// With the names that the services have in the old process.
+    /// The new process serves clients. `continued` has the names that the continued services have in the old
+    /// process.
     Serving {
         continued: Vec<String>,
     },
@@ -48,14 +49,14 @@ pub(super) enum Request {
 /// What the old process sends.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Answer {
-    /// With the socket for clients, and one end of the link.
+    /// A running service, with its socket for clients and one end of the link for its clients.
     Service {
         #[serde(flatten)]
         state: ServiceState,
         #[serde(default)]
         format: Format,
     },
-    /// With the sockets for the admin API and for new processes.
+    /// Follows the last service, with the sockets for the admin API and for new processes.
     Offer {
         version: String,
         pid: u32,

@@ -103,7 +103,7 @@ impl Spawner {
                 }
             }
             Stage::Stopped => {
-                // It would find no proxy to replace, and start as a new one.
+                // The starting process would find no proxy to replace, and would start as a new proxy.
                 if let Some((process, _)) = self.starting.take() {
                     let _ = kill_process(process.pid, Signal::TERM);
                 }
@@ -149,11 +149,12 @@ impl Spawner {
 }
 
 fn start(program: &Path) -> anyhow::Result<Detached> {
-    // It would become the parent of a process that has to fail.
+    // Process 1 would become the parent of a new process that cannot replace it.
     ensure!(std::process::id() != 1, FIRST_PROCESS);
     let mut arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     if !arguments.iter().any(|argument| argument == "--replace") {
-        // Behind the command, and before `--`. A link with the name of another program has no command.
+        // The flag goes after the command, and before `--`. A link with the name of another program has no
+        // command.
         let has_command =
             arguments.first().is_some_and(|first| first == "proxy" || first == "serve");
         arguments.insert(usize::from(has_command), "--replace".into());

@@ -29,8 +29,9 @@ pub(crate) const CLIENTS_UNLIMITED: usize = usize::MAX;
 /// File descriptors that are not available for clients.
 const DESCRIPTORS_RESERVED: u64 = 64;
 
-/// Limits the memory of clients to half of that of the control group, unless the setting is among the `given` ones. Otherwise the system
-/// would end the process, with all its clients, before the proxy closes one.
+/// Limits the memory of clients to half of the limit of the control group, unless the setting is among the
+/// `given` ones. Without this limit, the system would end the process, with all its clients, before the proxy
+/// closes one.
 pub(crate) fn fit_memory(config: &mut Config, given: &BTreeSet<&str>, log: &Logger) {
     let Some(limit) = cgroup::memory_limit() else { return };
     if !given.contains("proxy_max_offheap_size") && limit / 2 < config.proxy_max_offheap_size {

@@ -8,10 +8,10 @@ use std::hint::black_box;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// Longer than the delay of the allocator.
+/// The time between two runs of the thread. It is longer than the delay of the allocator.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// Never returns.
+/// Starts a short thread every [`PERIOD`]. Never returns.
 pub(crate) async fn return_free_memory() {
     let mut last: Option<JoinHandle<()>> = None;
     loop {

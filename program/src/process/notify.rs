@@ -32,7 +32,7 @@ pub(crate) fn notify(state: &str, log: &Logger) {
     }
 }
 
-/// An address that starts with `@` is in the abstract namespace of Linux.
+/// Sends a state to a socket. An address that starts with `@` is in the abstract namespace of Linux.
 fn send(socket: &OsStr, state: &str) -> io::Result<()> {
     let addr = match socket.as_bytes() {
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,

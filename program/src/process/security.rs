@@ -31,7 +31,9 @@ impl Security {
     pub(crate) fn of_proxy(config: &Config) -> anyhow::Result<Self> {
         let mut security = Self::of_tls(&config.tls())?;
         security.acl_file = AclFile::watch(config).map_err(anyhow::Error::msg)?;
-        security.acl_file.iter().for_each(|users| security.files.add(users));
+        if let Some(users) = &security.acl_file {
+            security.files.add(users);
+        }
         anyhow::ensure!(
             !config.tls_auth_clients_user || security.restricts_clients(config),
             "with `tls_auth_clients_user`, the certificate of a disabled or unknown user would \
@@ -80,7 +82,8 @@ impl Security {
     }
 }
 
-/// Sets the certificates of a command that only sends requests. `is_own`: it has the settings of the process that it asks.
+/// Sets the certificates of a command that only sends requests. With `is_own`, the settings are those of the
+/// process that gets the requests.
 pub(crate) fn use_as_client(settings: &TlsSettings, is_own: bool) -> anyhow::Result<()> {
     let mut tls = Tls::load(settings, &mut WatchedFiles::default()).map_err(anyhow::Error::msg)?;
     if is_own {
@@ -89,7 +92,7 @@ pub(crate) fn use_as_client(settings: &TlsSettings, is_own: bool) -> anyhow::Res
     tls.install().map_err(anyhow::Error::msg)
 }
 
-/// Has its own thread, because a file system may hang.
+/// Reads changed files again, without end. It runs on its own thread, because a file system may hang.
 fn reload(files: &WatchedFiles, log: &Logger) {
     loop {
         std::thread::park_timeout(RELOAD_PERIOD);

@@ -14,7 +14,7 @@ const PROGRAM: &str = "keyway";
 /// The directory for the state of a proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// None.
+    /// The proxy saves no state.
     Nowhere,
     /// The default directory. The proxy also starts if it cannot be used.
     Default(PathBuf),

@@ -37,10 +37,11 @@ use crate::admin::dashboards::choose_dashboard;
 use crate::cli::ProxyArgs;
 use crate::hot_restart::Progress;
 
-/// Each refusal is an event of the dashboard, so the delay grows with them, up to this factor.
+/// Each refusal is an event of the dashboard, so the delay between attempts grows with each refusal, up to
+/// this factor.
 const DELAY_FACTOR_MAX: u32 = 5;
 
-/// Of the failed attempts of a waiting proxy, the first ones and then every so many are logged.
+/// While a proxy waits, its failed attempts are logged up to this number, and then only at its multiples.
 const LOGGED_ATTEMPTS: u32 = 20;
 
 /// How long a proxy that stops waits for its dashboard, which may be restarting.
@@ -172,7 +173,8 @@ impl<'a> Registrar<'a> {
             has_own_slots &= self.registration.joined().is_none();
             let is_new = self.source.is_some() && (has_own_slots || !lifecycle.has_started());
             if !is_new && !self.registration.is_forgotten() {
-                (failures, factor) = (0, 1);
+                failures = 0;
+                factor = 1;
             } else if let Err(error) = self.register(failures).await {
                 let cause = error.downcast_ref();
                 if !lifecycle.has_started()
@@ -191,7 +193,9 @@ impl<'a> Registrar<'a> {
                 failures = failures.saturating_add(1);
                 self.log_failure(&error, is_new, failures);
             } else {
-                (has_own_slots, failures, factor) = (false, 0, 1);
+                has_own_slots = false;
+                failures = 0;
+                factor = 1;
             }
             let delay = self.shared.settings.config.dashboard_retry_delay;
             sleep(delay.saturating_mul(factor.max(2) - 1)).await;

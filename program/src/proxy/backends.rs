@@ -171,8 +171,8 @@ fn log_report(
     }
 }
 
-/// Checks that this process can replace a running one, which otherwise continues: at most as many backends refuse its
-/// password as accept it.
+/// Fails if more backends refuse the password than accept it. This process then must not replace a running
+/// one, which continues.
 pub(crate) fn check_password(probed: &[Probed]) -> anyhow::Result<()> {
     let accepted = probed.iter().filter(|(_, report)| report.is_ok()).count();
     let mut refusals = probed.iter().filter_map(|(addr, report)| match report {
@@ -207,7 +207,8 @@ pub(crate) async fn check_password_again(
 /// The lowest Redis version: clients may use what every backend supports.
 pub(crate) fn lowest_version(probed: &[Probed]) -> String {
     let reports = probed.iter().filter_map(|(_, report)| report.as_ref().ok());
-    let versions = reports.map(|report| report.redis_version.as_str()).filter(|v| !v.is_empty());
+    let versions =
+        reports.map(|report| report.redis_version.as_str()).filter(|version| !version.is_empty());
     let parts = |version: &&str| -> Vec<u32> {
         version.split('.').map(|part| part.parse().unwrap_or(0)).collect()
     };

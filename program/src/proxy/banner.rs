@@ -86,7 +86,10 @@ fn compose(banner: &Banner<'_>) -> String {
     let (admin, others) = reachable(admin);
     let _ = writeln!(text, "  admin    {}{others}\n", admin_api::http::url_of(admin, "/"));
     for (addr, report) in backends {
-        let slots = table.assignments().filter(|(_, a)| a.primary.as_ref() == Some(addr)).count();
+        let slots = table
+            .assignments()
+            .filter(|(_, assignment)| assignment.primary.as_ref() == Some(addr))
+            .count();
         let what = match report {
             Ok(report) => {
                 let replicas = match report.replicas {

@@ -28,7 +28,7 @@ use web::Identity;
 /// The delay between the registration of a proxy and its request to the dashboard to put it online.
 const REQUEST_DELAY: Duration = Duration::from_secs(1);
 
-/// The registration in a coordinator. At most one of both exists.
+/// The registration in a coordinator. At most one of `jodis` and `member` exists.
 pub(crate) struct Coordination {
     jodis: Option<JodisRegistration>,
     member: Option<Membership>,

@@ -23,7 +23,7 @@ use crate::proxy::wiring::Proxy;
 
 /// The kind of process in which a proxy runs: alone, or together with other proxies.
 pub(crate) enum Host {
-    /// It runs no other proxy, and a new process can replace it.
+    /// The process runs no other proxy, and a new process can replace it.
     Single {
         /// Puts the proxy online.
         dashboard: Option<Source>,
@@ -33,7 +33,7 @@ pub(crate) enum Host {
         /// Replaces the lines of the banner below the address for clients.
         banner: Option<String>,
     },
-    /// It runs several proxies, and opens their sockets.
+    /// The process runs several proxies, and opens their sockets.
     Shared(Sockets, SharedHost),
 }
 
@@ -53,7 +53,7 @@ impl Host {
         }
     }
 
-    /// The parts of both kinds.
+    /// The dashboard and the old process of a single proxy, or the sockets and the host of a shared one.
     pub(super) fn parts(
         self,
     ) -> (Option<Source>, Option<OldProcess>, Option<Sockets>, Option<SharedHost>) {
@@ -82,7 +82,7 @@ pub(crate) struct SharedHost {
     pub(crate) last_slots: Option<SlotTable>,
     /// Set while the process replaces another one. The proxy accepts no clients before it becomes true.
     pub(crate) is_serving: Option<watch::Receiver<bool>>,
-    /// Its password for clients, if a client has changed it.
+    /// The password for clients of the proxy that this one replaces, if a client has changed it.
     pub(crate) password: Option<ChangedPassword>,
 }
 
@@ -149,7 +149,7 @@ impl Replacement {
             Self::Process(replaceable) => replaceable.replaced().await,
             Self::Host(successor) => match successor.await {
                 Ok(successor) => successor,
-                // The process does not replace it any more.
+                // The host will not replace this proxy any more.
                 Err(_) => std::future::pending().await,
             },
         }

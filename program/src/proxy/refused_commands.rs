@@ -3,7 +3,7 @@
 use command::{CommandTable, Dialect};
 use slog::{Logger, warn};
 
-/// Samaritan has no passwords, so its operators rely on its refusal of these commands.
+/// Commands that Samaritan refuses. It has no passwords, so its operators rely on that refusal.
 const UNSAFE_AFTER_SAMARITAN: [&str; 3] = ["flushall", "flushdb", "keys"];
 
 /// Warns if the setting may protect less than the operator expects.

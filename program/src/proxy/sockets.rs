@@ -108,7 +108,7 @@ fn unix_listener(path: &Path, mode: u32, handed: &[OwnedFd]) -> anyhow::Result<U
     }
     let socket = UnixSocket::new_stream()?;
     socket.bind(path)?;
-    // ORDER: nobody can connect before.
+    // ORDER: the mode is set before the socket listens, so nobody can connect with other permissions.
     set_mode()?;
     Ok(socket.listen(BACKLOG)?)
 }

@@ -86,9 +86,9 @@ pub(crate) struct Launch {
     pub(crate) online: Online,
     /// The process that this one replaces.
     pub(crate) predecessor: Option<Predecessor>,
-    /// The Sentinels that it has followed.
+    /// The Sentinels that the replaced process has followed.
     pub(crate) sentinels: Vec<BackendAddr>,
-    /// Where it got its lease.
+    /// Where the replaced process got its lease.
     pub(crate) lease: Option<LeaseTerms>,
     pub(crate) registration: Arc<Registration>,
     has_mover: bool,
@@ -204,12 +204,12 @@ impl Proxy {
         self.coordination.failed()
     }
 
-    /// Starts sessions for clients of the process that this one replaces.
+    /// The actor that starts sessions for the clients of the process that this one replaces.
     pub(crate) fn client_listener(&self) -> Addr<ListenerActor> {
         self.client_listener.clone()
     }
 
-    /// Has the slot table.
+    /// The actor that has the slot table.
     pub(crate) fn topology(&self) -> Addr<TopologyActor> {
         self.topology.clone()
     }
@@ -271,7 +271,7 @@ fn start_listener(
     }))
 }
 
-/// Starts what reads INFO and the users of the servers.
+/// Starts the tasks that read INFO and the users of the servers.
 fn watch_servers(
     shared: &Arc<Shared>,
     workers: &Workers,

@@ -18,19 +18,20 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::start::{RefusedStart, other_states, primaries};
 use crate::state::SavedSlots;
 
-/// Another dashboard may be ending, or may be creating this product.
+/// How long a start waits while another dashboard is connected to a server. That dashboard may be ending, or
+/// may be creating this product.
 const PATIENCE: Duration = Duration::from_secs(6);
 const PAUSE: Duration = Duration::from_millis(500);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 const REPLY_BYTES_MAX: usize = 64 << 20;
 
-/// For reading a product from both of its stores. The old process waits twice as long.
+/// The timeout for reading a product from both of its stores. The old process waits twice as long.
 const MOVING_PRODUCT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The servers that the last start has named. They may all have left the product since.
+/// The file with the servers that the last start has named. They may all have left the product since.
 const SERVERS_FILE: &str = "given-servers.txt";
 
-/// The address on which the running dashboard listens.
+/// The file with the address on which the running dashboard listens.
 pub(super) const DASHBOARD_FILE: &str = "dashboard-listen.txt";
 
 fn refused(text: String) -> anyhow::Error {
@@ -52,7 +53,8 @@ pub(super) async fn dashboard_port(served: &Served) -> Result<()> {
     Ok(())
 }
 
-/// The old process must continue if the new dashboard could not get the product.
+/// Reads the product before a hot restart. Fails if the new dashboard could not get the product, so that the
+/// old process continues.
 pub(super) async fn before_hot_restart(store: &Relocation) -> Result<Product> {
     let is_pending = store.is_pending().await;
     let limit = if is_pending { MOVING_PRODUCT_TIMEOUT } else { ANSWER_TIMEOUT };
@@ -169,7 +171,8 @@ async fn unshared_product(
     }
 }
 
-/// A server, and a client that is a dashboard.
+/// Finds a server to which a dashboard is connected. Returns the server, and the address of that dashboard's
+/// connection.
 async fn other_dashboard(
     served: &Served,
     addrs: BTreeSet<&String>,

@@ -1,7 +1,7 @@
 //! Starts, restarts and stops the process of the dashboard.
 //!
-//! It is the program of this process, with the same arguments and another name. Its standard input is a socket, so each process
-//! notices the end of the other one.
+//! The dashboard runs the program of this process, with the same arguments and another name. Its standard
+//! input is a socket, so each process notices the end of the other one.
 //!
 //! Bounds: [`RESTART_PAUSE`] between two starts; [`STOP_TIMEOUT`].
 
@@ -44,11 +44,11 @@ impl Child {
         })
     }
 
-    /// Returns when the product has a leader.
+    /// Starts the dashboard, and returns when the product has a leader.
     pub(super) async fn start(&mut self, first_servers: Vec<String>) -> Result<()> {
         let (socket, other) = std::os::unix::net::UnixStream::pair()?;
         socket.set_nonblocking(true)?;
-        // In its own group, it gets no Ctrl-C before the proxy has signed off.
+        // In its own process group, the dashboard gets no Ctrl-C before the proxy has signed off.
         let process = Command::new("/proc/self/exe")
             .arg0(CHILD_NAME)
             .args(std::env::args_os().skip(1))
@@ -69,7 +69,8 @@ impl Child {
             .context("the dashboard has not started: see its message on standard error")
     }
 
-    /// After a hot restart, it first waits for the port of the old dashboard.
+    /// Starts the dashboard again whenever it ends. After a hot restart, this first waits until the old
+    /// dashboard has released its port.
     pub(super) async fn keep_running(&mut self, listen: &str) -> Infallible {
         let mut waited = Duration::ZERO;
         while self.running.is_none()
@@ -92,7 +93,7 @@ impl Child {
         }
     }
 
-    /// Meanwhile, it passes on the signal that reopens the log.
+    /// Waits until the dashboard has ended. Meanwhile, passes on SIGHUP, which reopens the log.
     async fn ended(&mut self) {
         while let Some((process, socket)) = &mut self.running {
             tokio::select! {

@@ -36,7 +36,7 @@ pub(crate) struct Parent {
 }
 
 impl Parent {
-    /// `None`: this process is not the child.
+    /// The parent, or `None` if this process is not the child of `keyway serve`.
     pub(crate) fn of_process() -> Result<Option<Self>> {
         if std::env::args_os().next().is_none_or(|name| name != CHILD_NAME) {
             return Ok(None);
@@ -68,7 +68,8 @@ impl Parent {
     }
 }
 
-/// Ends this process, also if its other threads are stalled. It would keep its port and the lock of the store.
+/// Ends this process, even if its other threads are stalled. A stalled process would keep its port and the
+/// lock of the store.
 #[expect(clippy::disallowed_methods, reason = "this thread must not depend on the runtime")]
 fn kill_after_timeout() {
     std::thread::sleep(STOP_TIMEOUT);

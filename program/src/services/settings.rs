@@ -87,7 +87,7 @@ impl Common {
         services: usize,
     ) -> Result<Config, ConfigError> {
         let mut config = self.load(config_of(service, self.log_level, services))?.config;
-        // The process has one file, not each service.
+        // The process has one pidfile, not one for each service.
         config.pidfile = None;
         Ok(config)
     }
@@ -154,7 +154,7 @@ pub(crate) fn load(args: &ProxyArgs, path: &Path) -> Result<Loaded, Failure> {
     Ok(Loaded { bootstrap, common, process: process.unwrap_or_default(), warnings })
 }
 
-/// A protection that services do not have. It must not be ignored.
+/// The name of a configured protection that services do not support. Such a setting must not be ignored.
 fn unsupported(config: &Config) -> Option<&'static str> {
     [
         ("TLS", config.tls() != Config::default().tls()),

@@ -320,7 +320,7 @@ impl Supervisor {
                 ended.err().unwrap_or_else(|| anyhow::anyhow!("it was stopped")),
             );
         } else if was_running || (self.is_stopping && !was_attempt) {
-            // By a signal, or by a request of its own admin API.
+            // The proxy was stopped by a signal, or by a request to its own admin API.
             let ended = ended.with_context(|| format!("service `{name}`"));
             self.stop_all(ended);
         }
@@ -332,8 +332,9 @@ impl Supervisor {
         if self.is_stopping {
             return;
         }
-        // After a mistake in the port of a service, a hot restart must fail, or the clients of the old port would lose it.
-        // But Samaritan's script would answer that failure by ending the old process, too.
+        // After a mistake in the port of a service, a hot restart must fail, or the clients of the old port
+        // would lose their service. But Samaritan's script would react to that failure by ending the old
+        // process, too.
         let address = entry.wanted.config.listener.address.into();
         let was_waiting = self.old.as_ref().is_none_or(|old| old.waiting.contains(&address));
         let may_wait =
@@ -408,7 +409,8 @@ impl Supervisor {
         }
         self.begin_stop();
         let limit = self.relay_shutdown_time();
-        // Their sockets are closed, too. A service that is still starting is stopped after its start.
+        // Dropping the entries also closes their sockets. A service that is still starting is stopped after
+        // its start.
         for entry in std::mem::take(&mut self.entries).into_values() {
             self.ending_relays.extend(entry.stop(limit));
         }
@@ -428,7 +430,8 @@ impl Supervisor {
     }
 
     fn begin_stop(&mut self) {
-        (self.sockets, self.old) = (None, None);
+        self.sockets = None;
+        self.old = None;
         self.process.progress.set_stopped();
         if !std::mem::replace(&mut self.is_stopping, true) && self.is_main {
             notify(STOPPING, &self.process.log);

@@ -59,7 +59,8 @@ pub(super) enum Before {
     SameServer,
     /// Some of the same nodes of a cluster, or the same server of an unknown kind.
     SameNodes,
-    /// Possibly other ones, which its clients can still use. So a new one must respond.
+    /// The service may have had other servers, which its clients can still use. So one of the new servers
+    /// must respond.
     Other,
 }
 

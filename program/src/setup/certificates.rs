@@ -17,7 +17,7 @@ use super::site::{Identity, Site, random};
 const LIFETIME: Duration = Duration::days(730);
 const AUTHORITY_LIFETIME: Duration = Duration::days(30 * 365);
 
-/// The clock of a machine may be behind.
+/// How long before its creation a certificate is valid, because the clock of a machine may be behind.
 const CLOCK_MARGIN: Duration = Duration::days(1);
 
 /// A new authority, in PEM format.
@@ -27,7 +27,7 @@ pub(super) struct Authority {
 }
 
 impl Authority {
-    /// The one that will replace that of a site.
+    /// Generates the authority that will replace the current one of a site.
     pub(super) fn successor(site: &Site) -> Result<Self> {
         Self::generate(&site.name, Some(site.earlier_authorities.unwrap_or(0) + 1))
     }
@@ -39,7 +39,8 @@ impl Authority {
     }
 }
 
-/// While two authorities are valid, programs find the right one by its name.
+/// The parameters of an authority. Each authority of a site has its own name, by which programs find the
+/// right one while two are valid.
 fn authority_parameters(product: &str, earlier: Option<u32>) -> Result<CertificateParams> {
     let number = earlier.map(|count| format!(" {}", count + 1)).unwrap_or_default();
     let mut own =
@@ -49,7 +50,8 @@ fn authority_parameters(product: &str, earlier: Option<u32>) -> Result<Certifica
     Ok(own)
 }
 
-/// Signs the missing certificates, or all. Returns the key of the authority if that is new.
+/// Signs the missing certificates, or all with `renews`. Returns the key of the authority if the authority is
+/// new.
 pub(super) fn issue(
     site: &mut Site,
     renews: bool,

@@ -62,7 +62,7 @@ impl Directory {
         }
     }
 
-    /// `None`: the site is new.
+    /// Reads the record of the site. Returns `None` for a new site.
     pub(super) fn site(&self) -> Result<Option<Site>> {
         let Some(bytes) = self.read(RECORD)? else {
             // The first run stores its steps before the record.
@@ -92,8 +92,8 @@ impl Directory {
         String::from_utf8(key).context("read ca.key")
     }
 
-    /// The steps of the last task. `None` if they belong to another state of the site: it was changed by 0.4.0, or the task was
-    /// interrupted before it changed anything.
+    /// The steps of the last task. `None` if the steps belong to another state of the site: version 0.4.0 has
+    /// changed the site, or the task was interrupted before it changed anything.
     pub(super) fn plan(&self, site: &Site) -> Result<Option<Plan>> {
         let Some(bytes) = self.read(PLAN)? else { return Ok(None) };
         let plan: Plan = serde_json::from_slice(&bytes)

@@ -1,5 +1,5 @@
-//! Keeps the settings that the operator has changed, such as passwords and compression: a new machine gets those of all others, and
-//! a file that is written again gets its own.
+//! Keeps the settings that the operator has changed, such as passwords and compression. A new machine gets
+//! the edits that all other machines have, and a file that is written again keeps its own edits.
 //!
 //! The changes of `setup` are made in the text of the operator, so the order of its lines and its comments stay.
 
@@ -32,9 +32,9 @@ fn changes_between(before: &SettingsText, after: &SettingsText) -> Changes {
 
 /// A settings file of an existing machine.
 struct MachineFile {
-    /// As `setup` has last written it.
+    /// The file as `setup` has last written it.
     written: SettingsText,
-    /// As the directory has it.
+    /// The file as it is in the directory now.
     found: SettingsText,
 }
 

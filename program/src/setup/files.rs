@@ -13,14 +13,14 @@ use super::{Host, restic};
 /// The content of each file, by its path in the directory.
 pub(super) type Files = BTreeMap<String, String>;
 
-/// The times of the machines that save the keys.
+/// When the first and the second machine save the keys. The other machines take no backups.
 const BACKUP_TIMES: [&str; 2] = ["03:00", "05:00"];
 
 /// For the unit of a cache's server.
 const WITHOUT_SNAPSHOT: &str = "# A synchronization may have left a snapshot, whose keys are \
     outdated.\nExecStartPre=rm -f dump.rdb\n";
 
-/// For the unit of any other server.
+/// For the unit of a server that is not a cache.
 const PARKED_START: &str = "\
 # So does a primary with an append-only file. It would delete its expired keys, which hides whether the file has lost its end.
 ExecStartPre=sh -c '[ ! -e appendonlydir ] && [ ! -e appendonly.aof ] || echo replicaof 127.0.0.1 0 >role.conf'
@@ -71,7 +71,7 @@ const RESERVED_IN_URL: &AsciiSet =
 /// The folder for the load balancer. No host can have this name.
 pub(super) const BALANCER_FOLDER: &str = "load_balancer";
 
-/// The script through which the steps reach the machines. No host can have this name either.
+/// The script through which the steps reach the machines. No host can have this name.
 pub(super) const SSH_SCRIPT: &str = "on_machine";
 
 macro_rules! template {
@@ -120,7 +120,7 @@ fn list(items: impl IntoIterator<Item = String>) -> String {
     toml::Value::from(Vec::from_iter(items)).to_string()
 }
 
-/// `root`: the absolute path of the directory.
+/// Generates all files of a site. `root` is the absolute path of its directory.
 pub(super) fn of(site: &Site, root: &str) -> Result<Files> {
     let members =
         |form: fn(&str) -> String| site.members().map(move |host| form(&host.bracketed()));

@@ -39,7 +39,8 @@ impl Host {
         if self.0.contains(':') { format!("[{self}]") } else { self.0.clone() }
     }
 
-    /// The address on which its services listen. Debian resolves the name of a machine to a loopback address there.
+    /// The address on which the services of this machine listen. With a host name that is `0.0.0.0`, because
+    /// Debian resolves a machine's own name to a loopback address.
     pub(super) fn listening(&self) -> Self {
         if self.ip().is_some() { self.clone() } else { Self("0.0.0.0".to_owned()) }
     }

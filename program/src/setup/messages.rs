@@ -71,7 +71,7 @@ pub(super) fn last_words(site: &Site, plan: &Plan) -> String {
     format!("\n{}\n", lines.join("\n"))
 }
 
-/// Why another task cannot begin, and the ways on.
+/// Why another task cannot begin, and what the operator can do.
 pub(super) fn unfinished(plan: &Plan) -> String {
     let state = if plan.next.is_none() { "were only printed" } else { "are not finished" };
     let undo = if plan.undo.is_some() {

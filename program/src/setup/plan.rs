@@ -13,7 +13,7 @@ use super::site::Site;
 /// Stands for the directory in the texts of a step. A task can be continued from another working directory.
 pub(super) const DIR: &str = "{dir}";
 
-/// Precedes all commands.
+/// The line of a shell that precedes all commands.
 pub(super) const ENVIRONMENT: &str = ". {dir}/admin.env";
 
 /// The content of `steps.json`.
@@ -30,7 +30,7 @@ pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
     /// The next command. `None`: the steps were only printed.
     pub(super) next: Option<Position>,
-    /// That command has begun, and has not ended.
+    /// The command at `next` has begun, and has not ended.
     pub(super) is_running: bool,
     /// The state before the task, until a command has changed a machine.
     pub(super) undo: Option<Box<Undo>>,
@@ -52,7 +52,7 @@ pub(super) enum Duty {
     /// The machine is not in the site any more, but may still run.
     Retire(Host),
     RestartServers,
-    /// The steps of a new site.
+    /// This duty and the following ones are the steps of a new site.
     ServeExisting,
     SwitchApplications,
     CreateGroups,
@@ -74,7 +74,7 @@ pub(super) struct Step {
     pub(super) commands: Vec<String>,
     /// Work that only the operator can do.
     pub(super) notes: Vec<String>,
-    /// The next steps wait for that work, and need `--continue`.
+    /// The next steps wait for the work in `notes`, and need `--continue`.
     pub(super) is_pause: bool,
     pub(super) duty: Option<Duty>,
 }

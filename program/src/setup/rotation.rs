@@ -6,7 +6,8 @@
 //! | `Switched`  | the new secrets  | the old ones     |                                         |
 //! | `Ending`    | the new secrets  |                  |                                         |
 //!
-//! Machines in neighbouring stages accept each other. So a stage may only begin when all machines have the one before it.
+//! Machines in neighbouring stages accept each other. So a stage may only begin when all machines have
+//! reached the previous stage.
 //!
 //! New private keys need a new authority: there are no revocation lists, so the old certificates would stay valid.
 
@@ -48,14 +49,15 @@ pub(super) struct Rotation {
     pub(super) client_password: Option<String>,
     pub(super) admin_password: Option<String>,
     pub(super) read_token: Option<String>,
-    /// Its certificate.
+    /// The certificate of the authority that the machines do not use.
     pub(super) authority: Option<String>,
     /// The key of the new authority, in all stages.
     pub(super) new_authority_key: Option<String>,
 }
 
 impl Rotation {
-    /// `listed`: empty for all secrets. `client_password`: the operator's choice.
+    /// Begins a change of the `listed` secrets, or of all if the list is empty. `client_password` is the new
+    /// password of the applications, if the operator has chosen one.
     pub(super) fn announce(
         site: &Site,
         listed: &[Rotated],

@@ -101,7 +101,8 @@ impl Runner<'_> {
         self.move_to(plan, Position { step: start.step + 1, command: 0 })
     }
 
-    /// A dashboard finishes the request of an interrupted command, and may refuse its repetition meanwhile.
+    /// Executes a command, and returns whether it has succeeded. An interrupted `keyway admin` is repeated
+    /// several times: a dashboard finishes the interrupted request, and may refuse its repetition meanwhile.
     fn execute_command(&self, plan: &mut Plan, command: &str) -> Result<bool> {
         let may_collide = plan.is_running && command.starts_with("keyway admin");
         let mut repetitions_left = if may_collide { COLLISIONS_MAX } else { 0 };

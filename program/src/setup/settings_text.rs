@@ -17,7 +17,7 @@ const ADDING_SERVER_SETTINGS: [&str; 6] =
 #[derive(Clone, Copy)]
 pub(super) enum Syntax {
     Toml,
-    /// That of Redis and Valkey.
+    /// The syntax of the configuration file of Redis and Valkey.
     Server,
     /// Lines of the form `NAME=VALUE`.
     Variables,
@@ -39,12 +39,12 @@ pub(super) struct SettingsText {
 struct Statement {
     name: String,
     value: String,
-    /// Without the line break.
+    /// The place of the statement in the text, without the line break.
     span: Range<usize>,
 }
 
 impl SettingsText {
-    /// `None`: its program could not read it.
+    /// Returns `None` if the program that uses the file could not read it.
     pub(super) fn parse(syntax: Syntax, text: &str) -> Option<Self> {
         let text = text.trim_start_matches(BYTE_ORDER_MARK);
         let statements = match syntax {
@@ -67,7 +67,8 @@ impl SettingsText {
         settings
     }
 
-    /// This text with one setting as another text has it. It keeps the place of its last line, so that no other line gains weight.
+    /// This text, with the setting `name` as `other` has it. The setting keeps the place of its last line, so
+    /// that no other line begins to override it.
     pub(super) fn with_setting_of(&self, other: &Self, name: &str) -> Option<Self> {
         let lines: Vec<&str> =
             other.spans_of(name).filter_map(|span| other.text.get(span)).collect();

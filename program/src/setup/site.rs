@@ -10,10 +10,11 @@ use super::rotation::Rotation;
 use super::{Host, restic};
 use crate::cli::SiteTask;
 
-/// A site keeps the format in which it was created, and with it the settings that `setup` has written for it.
+/// The format of a new site. A site keeps the format in which it was created, and with it the settings that
+/// `setup` has written for it.
 pub(super) const FORMAT: u32 = 2;
 
-/// The first machines have the members of etcd.
+/// The number of members of etcd. They run on the first machines.
 pub(super) const ETCD_MEMBERS: usize = 3;
 const MACHINES_MAX: usize = 100;
 
@@ -79,7 +80,7 @@ pub(super) struct Site {
     pub(super) rotation: Option<Rotation>,
     pub(super) operator: Identity,
     pub(super) machines: Vec<Machine>,
-    /// Of each file as it was last written, by its path.
+    /// The checksum of each file as it was last written, by its path.
     pub(super) checksums: BTreeMap<String, String>,
 }
 
@@ -165,7 +166,8 @@ impl Site {
         Ok(())
     }
 
-    /// The applications of a running site would be locked out by another password, or by the end of TLS.
+    /// Refuses another password for the applications, or the end of TLS: both would lock out the applications
+    /// of a running site.
     fn check_clients(&self, args: &SiteTask) -> Result<()> {
         if let Some(given) = &args.client_password {
             ensure!(
@@ -278,7 +280,7 @@ impl Site {
         Ok(())
     }
 
-    /// If the machine has a member of etcd, the fourth machine gets the next one.
+    /// Removes a machine. If it has a member of etcd, the fourth machine gets a new member.
     fn remove(&mut self, old: &Host) -> Result<()> {
         let place = self.place_of(old)?;
         self.machines.remove(place);
@@ -291,7 +293,7 @@ impl Site {
         place.with_context(|| format!("the site has no machine {host}"))
     }
 
-    /// Whether it was created with the settings that let applications outlast a failover.
+    /// Whether the site was created with the settings that let applications outlast a failover.
     pub(super) fn has_failover_settings(&self) -> bool {
         self.format >= 2
     }
@@ -313,12 +315,13 @@ impl Site {
         self.members().any(|member| member == host)
     }
 
-    /// Those of the servers of each machine.
+    /// The ports of the servers on each machine.
     pub(super) fn ports(&self) -> impl Iterator<Item = u16> + use<> {
         FIRST_PORT..=FIRST_PORT.saturating_add(self.replicas)
     }
 
-    /// A ring: each machine has a primary, and replicas of the machines before it. So a new machine changes few groups.
+    /// The servers of each group. The groups form a ring: each machine has a primary, and replicas of the
+    /// machines before it. So a new machine changes few groups.
     pub(super) fn groups(&self) -> Vec<Vec<String>> {
         let group = |first| {
             let servers = self.hosts().cycle().skip(first).zip(self.ports());
@@ -333,7 +336,8 @@ pub(super) fn login_of(text: &str, url: &BackendUrl) -> String {
     if !url.password.is_empty() {
         return text.to_owned();
     }
-    // Otherwise it would get the password of the new servers, and refuse it. Its user `default` accepts any.
+    // Without a password in its URL, the server would get the password of the new servers, and refuse it. Its
+    // user `default` accepts any password.
     let (scheme, place) = url.addr.split_once("://").unwrap_or(("redis", &url.addr));
     format!("{scheme}://default:unused@{place}")
 }

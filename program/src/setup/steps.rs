@@ -16,7 +16,8 @@ use super::site::Site;
 use super::update::Update;
 use crate::cli::SiteTask;
 
-/// A site that has just been changed needs some seconds to settle.
+/// The command that checks the health. It waits, because a site that has just been changed needs some seconds
+/// to settle.
 const HEALTH: &str = "keyway admin health --wait 120";
 
 /// The options of `apply` that leave the servers alone which `setup` has not installed.
@@ -38,10 +39,11 @@ pub(super) struct Steps<'s> {
 
 /// What a task has to do besides installing the files that have changed.
 pub(super) struct Scope {
-    /// The operator may have edited any file.
+    /// All machines are installed again, because the operator may have edited any file.
     pub(super) installs_all: bool,
     pub(super) upgrades_keyway: bool,
-    /// What an unfinished task has left. That may also have left any folder and the groups unfinished.
+    /// The open duties of a superseded task. Such a task may also have left any folder and the groups
+    /// unfinished.
     pub(super) inherited: Option<Vec<Duty>>,
 }
 
@@ -121,7 +123,7 @@ impl<'s> Steps<'s> {
         self.list.extend(all.into_iter().filter(is_due));
     }
 
-    /// Empty if there is nothing to do.
+    /// The steps that change an existing site. Empty if there is nothing to do.
     pub(super) fn of_change(
         mut self,
         before: &Site,
@@ -148,7 +150,7 @@ impl<'s> Steps<'s> {
             site.has_member(host) && is_due
         };
 
-        // Before anything leaves, because this fails if a new machine is not ready.
+        // This comes before any machine leaves, because it fails if a new machine is not ready.
         for host in site.hosts() {
             if is_new(host) || duties.contains(&Duty::InstallKeyway(host.clone())) {
                 self.install_keyway(host);
@@ -215,7 +217,7 @@ impl<'s> Steps<'s> {
             if changing.server_password.is_some() {
                 commands.push(on_machine(host, "passwords"));
             }
-            // It only reads the authorities when it starts.
+            // etcd only reads the authorities when it starts.
             if changes_trust && site.has_member(host) {
                 commands.push(on_machine(host, "restart etcd"));
             }
@@ -264,7 +266,7 @@ impl<'s> Steps<'s> {
         step.duty = Some(Duty::Retire(old.clone()));
     }
 
-    /// Stops what a machine runs besides its servers, which keep their keys until these have moved.
+    /// Stops everything on a machine except its servers, which keep their keys until the keys have moved.
     fn take_out(&mut self, old: &'s Host) {
         let remove = format!(
             "keyway admin proxies remove {} --force --if-listed",
@@ -277,7 +279,8 @@ impl<'s> Steps<'s> {
         self.add(title, [on_machine(old, "leave"), remove]).check = Some(check);
     }
 
-    /// `has_new_options`: the servers have to read their settings again.
+    /// Adds the steps that restart, upgrade or reboot machines, one after the other. With `has_new_options`,
+    /// the servers have to read their settings again.
     fn restart(&mut self, task: &'s SiteTask, has_new_options: bool) {
         let mut tasks = Vec::new();
         if task.upgrade {
@@ -333,7 +336,8 @@ impl<'s> Steps<'s> {
         format!("{HEALTH} --with {}", joined(self.site.hosts()))
     }
 
-    /// The check that all machines but `next` are healthy. That one may be broken: its step can be the repair.
+    /// The check that all machines but `next` are healthy. `next` may be broken, because its step can be the
+    /// repair.
     fn check(&self, next: Option<&Host>) -> String {
         let mut excepted: Vec<&Host> = self.absent.iter().copied().chain(next).collect();
         excepted.dedup();

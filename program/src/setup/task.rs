@@ -1,7 +1,8 @@
 //! One invocation of `keyway setup`: it begins a task, or continues the last one.
 //!
-//! A task assumes the result of the one before it. So that one must be finished, taken back or superseded first. Without `--run`, the
-//! operator executes the steps, and a further change without `--run` means that this has happened.
+//! A task assumes the result of the previous task, which must therefore be finished, undone or superseded
+//! first. Without `--run`, the operator executes the steps, and a further change without `--run` means that
+//! the operator has done so.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use config::BackendUrl;
@@ -16,18 +17,21 @@ use super::update::Update;
 use super::{messages, passwords};
 use crate::cli::{Execution, SetupArgs, SiteTask};
 
-/// It only counts for a new site. A shell may keep it for years, in which the password changes.
+/// The variable with the password of the applications. It only counts for a new site, because a shell may
+/// keep it for years, in which the password changes.
 pub(crate) const PASSWORD_VARIABLE: &str = "KEYWAY_SETUP_CLIENT_PASSWORD";
 
 const STEPS_LEFT: &str = "# The last task has these steps left.\n";
 
-/// Returns the last text for the operator.
+/// Runs the command, and returns the last text for the operator.
 pub(crate) fn run(args: &SetupArgs) -> Result<String> {
     let package = args.package.as_deref().map(Package::read).transpose()?;
     let directory = Directory::open(&args.dir)?;
     let site = directory.site()?;
     let invocation = Invocation {
-        task: site.as_ref().map_or_else(|| args.task.clone(), |site| news_for(site, &args.task)),
+        task: site
+            .as_ref()
+            .map_or_else(|| args.task.clone(), |site| without_known_values(site, &args.task)),
         options: &args.execution,
         replaces_edits: args.yes,
         package,
@@ -42,7 +46,7 @@ pub(crate) fn run(args: &SetupArgs) -> Result<String> {
 }
 
 /// A task without the passwords and servers that the site has already. They may come from variables, and so be in every command.
-fn news_for(site: &Site, task: &SiteTask) -> SiteTask {
+fn without_known_values(site: &Site, task: &SiteTask) -> SiteTask {
     let mut task = task.clone();
     let is_variable = task.client_password == std::env::var(PASSWORD_VARIABLE).ok();
     let is_current = task.client_password.as_ref() == Some(&site.client_password);
@@ -67,7 +71,7 @@ struct Invocation<'a> {
 impl Invocation<'_> {
     /// Identifies the arguments, in the same way before and after they have led to this site.
     fn request(&self, site: &Site) -> String {
-        checksum(format!("{:?}", news_for(site, &self.task)).as_bytes())
+        checksum(format!("{:?}", without_known_values(site, &self.task)).as_bytes())
     }
 
     fn names_task(&self) -> bool {
@@ -217,7 +221,8 @@ impl Invocation<'_> {
         Ok((update, plan))
     }
 
-    /// `None`: the last stage is finished, which the record now says.
+    /// Plans the next stage of a change of secrets. After the last stage, saves in the record that the change
+    /// has ended, and returns `None`.
     fn next_stage(&self, before: &Site, finished: &Plan) -> Result<Option<(Update, Plan)>> {
         let mut site = before.clone();
         rotation::advance(&mut site);
@@ -280,7 +285,8 @@ impl Invocation<'_> {
 
     fn store(&self, update: Update, plan: &Plan) -> Result<Site> {
         let text = self.dir.fill(&self.text_of(&update, plan));
-        // ORDER: a repetition after an interruption cannot derive the steps from the changed record.
+        // ORDER: the plan is saved before the record. A repetition after an interruption could not derive the
+        // steps from the changed record.
         self.directory.save_plan(plan)?;
         let site = self.write(update)?;
         self.directory.replace("steps.txt", text.as_bytes())?;

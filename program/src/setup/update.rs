@@ -1,7 +1,8 @@
 //! Brings the files in the directory to a new state of the site, without losing an edit.
 //!
-//! An update is computed first, so that the operator can decline it. Then the record is written before the other files, so no file
-//! has a secret that it lacks. Until all files are written, the record has both checksums of each.
+//! An update is computed first, so that the operator can decline it. Then the record is written before the
+//! other files, so that no file has a secret which the record lacks. Until all files are written, the record
+//! has the old and the new checksum of each.
 
 use anyhow::{Result, ensure};
 
@@ -27,15 +28,16 @@ pub(super) struct Update {
 
 /// How a file in the directory relates to what `setup` would write.
 enum Found {
-    /// It has that content, or an edit of it.
+    /// The file has the generated content, or an edit of that content.
     Current,
-    /// It is missing, or has nothing that the operator has written.
+    /// The file is missing, or has nothing that the operator has written.
     Replaceable,
     Edited(Vec<u8>),
 }
 
 impl Update {
-    /// `replaces_edits`: the operator accepts the loss of edits.
+    /// Computes the update, and writes nothing. With `replaces_edits`, the operator accepts the loss of
+    /// edits.
     pub(super) fn prepare(
         directory: &Directory,
         before: Option<&Site>,

@@ -86,7 +86,7 @@ struct Stored {
 }
 
 impl Stored {
-    /// `None`: the directory has no slots.
+    /// Reads the slots in a directory. Returns `None` if it has none.
     fn read(dir: PathBuf) -> anyhow::Result<Option<Self>> {
         let SavedSlots { current, first } = SavedSlots::read(&dir)?;
         let saved_at = saved_at(&dir);
@@ -137,7 +137,8 @@ pub(crate) fn check(
     })))
 }
 
-/// Refuses a first start with the slots of another proxy, but not with its placement rules.
+/// Refuses a first start that has the slots of another proxy but other placement rules, because clients could
+/// miss keys.
 fn check_rules(table: &SlotTable, others: &[Stored]) -> Result<(), RefusedStart> {
     let same = others
         .iter()

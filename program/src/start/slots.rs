@@ -21,13 +21,13 @@ pub(crate) const KEY_SPACE: KeySpace = KeySpace::Codis;
 /// Where the initial slots come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// They are distributed over servers.
+    /// The slots are distributed over servers.
     Servers,
     /// A slot file.
     File,
-    /// The nodes of a Redis Cluster know them.
+    /// The nodes of a Redis Cluster know the slots.
     Cluster,
-    /// A dashboard or an operator assigns them later.
+    /// A dashboard or an operator assigns the slots later.
     Dashboard,
 }
 
@@ -43,14 +43,14 @@ pub(crate) enum Slots {
     },
     /// Read from a file.
     Filled(Vec<SlotForm>, RuleSet),
-    /// The nodes of a Redis Cluster know them. At least one node.
+    /// These nodes of a Redis Cluster know the slots. There is at least one node.
     Cluster(Vec<BackendUrl>),
-    /// None: a dashboard assigns them later.
+    /// None: a dashboard assigns the slots later.
     Offline,
 }
 
 impl Slots {
-    /// Where they come from.
+    /// Where the slots come from.
     pub(crate) fn source(&self) -> Source {
         match self {
             Self::Spread { .. } => Source::Servers,

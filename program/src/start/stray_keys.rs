@@ -38,7 +38,7 @@ struct Examined {
     slots: BTreeSet<SlotId>,
     /// The number of examined keys in slots of other servers.
     strays: usize,
-    /// One of them.
+    /// One of the stray keys.
     example: String,
 }
 
@@ -116,7 +116,7 @@ impl Examined {
 fn explain(servers: &[Examined], given: &[BackendAddr], config: &Config) -> String {
     let mut text = String::new();
     for Examined { addr, keys, count, strays, example, .. } in
-        servers.iter().filter(|s| s.strays > 0)
+        servers.iter().filter(|server| server.strays > 0)
     {
         let _ = writeln!(
             text,

@@ -19,7 +19,7 @@ const SLOW: Duration = Duration::from_secs(5);
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// In the order of their writes: a generation must not be newer than the saved slots.
+/// The files, in the order of their writes: a generation must not be newer than the saved slots.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum StateFile {
     Slots,

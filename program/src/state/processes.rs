@@ -1,7 +1,7 @@
 //! `processes.txt`: the last processes that have used this directory, one per line.
 //!
-//! The token of a proxy depends on its addresses. One that returns from a crash with others names its earlier processes to the
-//! dashboard, which can then remove the former entry.
+//! The token of a proxy depends on its addresses. A proxy that returns from a crash with other addresses
+//! names its earlier processes to the dashboard, which can then remove the former entry.
 //!
 //! Bounds: [`KEPT_MAX`] lines.
 
@@ -15,7 +15,8 @@ use slog::{Logger, warn};
 const FILE: &str = "processes.txt";
 const KEPT_MAX: usize = 16;
 
-/// Adds this process, and returns the ended ones with other tokens. If it replaces another one, that still runs.
+/// Adds this process to the file, and returns the ended processes that had other tokens. Returns none if this
+/// process replaces another one, because that process still runs.
 pub(crate) fn ended(
     dir: Option<&Path>,
     model: &Model,

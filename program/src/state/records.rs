@@ -29,7 +29,8 @@ struct Stored<U> {
 pub(crate) struct RecordFile {
     path: PathBuf,
     shared: Arc<Shared>,
-    /// The fingerprint of its records, and since when it has them. Held during a write.
+    /// The fingerprint of the saved records, and the time at which they were saved. The lock is held during a
+    /// write.
     saved: Mutex<(Option<u64>, Instant)>,
     log: Logger,
 }

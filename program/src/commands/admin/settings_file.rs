@@ -15,11 +15,12 @@ use crate::commands::product::keys::access;
 use crate::process::output::Failure;
 use crate::process::security::use_as_client;
 
-/// The installation of a folder of `keyway setup` writes these.
+/// The files that the installation of a folder of `keyway setup` writes on a machine.
 const SITE_CHECKSUMS: &str = "/etc/keyway/installed.sha256";
 const SITE_SETTINGS: &str = "/etc/keyway/keyway.toml";
 
-/// Also sets up TLS. Returns the settings of the file's proxy, and the logins for commands that reach the servers.
+/// Completes the arguments, and sets up TLS. Returns the settings of the file's proxy, and the logins for
+/// commands that connect to the servers.
 pub(super) async fn apply(args: &mut AdminArgs) -> Result<(Option<Config>, Logins), Failure> {
     for (secret, variable) in [
         (&mut args.login, "KEYWAY_LOGIN_FILE"),
@@ -90,7 +91,8 @@ pub(super) async fn apply(args: &mut AdminArgs) -> Result<(Option<Config>, Login
     Ok((config, servers))
 }
 
-/// On a machine of `keyway setup`, nothing answers at the default addresses. Root can read the settings with the right ones.
+/// The settings file of a machine that `keyway setup` has installed, if this user can read it, as root can.
+/// On such a machine, nothing answers at the default addresses.
 fn settings_of_site_machine() -> Option<PathBuf> {
     let is_installed = Path::new(SITE_CHECKSUMS).exists();
     (is_installed && File::open(SITE_SETTINGS).is_ok()).then(|| SITE_SETTINGS.into())
@@ -98,7 +100,8 @@ fn settings_of_site_machine() -> Option<PathBuf> {
 
 /// The address from a file that will get a command for a product, and the name that the file gives this product.
 ///
-/// The process of the file may have another address from its command line. The default name proves nothing for the same reason.
+/// The address needs a check, because the command line of the file's process may override it. The command
+/// line may also override the name, so the default name proves nothing, and gives `None`.
 fn claim_of(file: &AnySettings, args: &AdminArgs) -> Option<(String, String)> {
     let (addr, name) = match file {
         AnySettings::Served(served) => {
@@ -117,7 +120,8 @@ fn claim_of(file: &AnySettings, args: &AdminArgs) -> Option<(String, String)> {
         .then(|| (addr.clone(), name.clone()))
 }
 
-/// Runs before any password is sent. If no dashboard answers there, the command itself fails or finds the proxy.
+/// Fails if the dashboard at `addr` manages a product with another name. This runs before any password is
+/// sent. If no dashboard answers there, the command itself fails or finds the proxy.
 async fn check_product(addr: &str, name: &str) -> anyhow::Result<()> {
     match product_at(addr).await.filter(|found| found != name) {
         Some(found) => anyhow::bail!(
@@ -136,7 +140,7 @@ fn load(path: &Path) -> Result<AnySettings, Failure> {
     variables.retain(|(name, value)| name != "KEYWAY_ADMIN" && !value.is_empty());
     let load = |variables: &[_]| AnySettings::load(&name, &text, variables, settings::read_secret);
     let loaded = load(&variables).or_else(|_| {
-        // These are also arguments, which may contradict the file.
+        // These variables are also arguments of `keyway admin`, and may contradict the file.
         let passwords = ["KEYWAY_ADMIN_AUTH", "KEYWAY_PRODUCT_AUTH"];
         variables.retain(|(name, _)| !passwords.iter().any(|start| name.starts_with(start)));
         load(&variables)

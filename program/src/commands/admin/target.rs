@@ -35,7 +35,8 @@ pub(super) async fn dashboard(args: &AdminArgs, config: Option<&Config>) -> Resu
     Ok(given)
 }
 
-/// The dashboard for a file that names none. Its `admin_addr` is that of a proxy, or of the dashboard itself.
+/// The dashboard for a settings file that names none. The `admin_addr` of such a file is the address of a
+/// proxy, or of the dashboard itself.
 async fn dashboard_of_file(
     args: &AdminArgs,
     config: &Config,
@@ -124,7 +125,8 @@ pub(super) async fn manager(
         return Ok(None);
     }
     if config.is_some() && matches!(args.command, AdminCommand::Readiness) {
-        // Its report may need no xauth, so only this shows that the proxy has the product of the file.
+        // The readiness report may need no xauth, so only this request shows that the proxy belongs to the
+        // product of the file.
         proxy.get("xping/{xauth}").await?;
     }
     let found = dashboard_of_proxy(args, config, (addr, &proxy), given).await;
@@ -134,7 +136,8 @@ pub(super) async fn manager(
     found
 }
 
-/// An operator who can only reach a proxy still gets its part of the answer, without a verdict.
+/// Returns the dashboard if it answers, and otherwise warns. So an operator who can only reach a proxy still
+/// gets that proxy's part of the readiness report, without a verdict.
 async fn if_usable(found: Result<Option<BackendAddr>>, args: &AdminArgs) -> Option<BackendAddr> {
     let checked = match found.transpose()? {
         Ok(addr) => {

@@ -30,7 +30,8 @@ use crate::process::output::Failure;
 
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// A replica that restarts passes through several problems, which need no operator.
+/// How long a wait for replicas hides problems. A replica that restarts passes through several problems,
+/// which need no operator.
 const SYNC_PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Deserialize)]
@@ -79,7 +80,7 @@ pub(super) async fn run(dashboard: &Client<'_>, args: &ApplyArgs, is_json: bool)
         show(&format!("{}\n", plan.line(&report, change)));
         execute(dashboard, &report, &plan, change)
             .await
-            .map_err(|error| with_way_on(error, &plan.confirmations(&report, change)))
+            .map_err(|error| with_confirming_commands(error, &plan.confirmations(&report, change)))
             .with_context(|| change.to_string())?;
         done.push(change.clone());
     }
@@ -94,15 +95,14 @@ pub(super) async fn run(dashboard: &Client<'_>, args: &ApplyArgs, is_json: bool)
             }
         }
     }
-    Ok(match () {
-        () if is_json => serde_json::json!({
-            "plan": lines, "warnings": warnings, "matches": is_confirmed || lines.is_empty()
-        })
-        .to_string(),
-        () if is_confirmed || lines.is_empty() => {
-            format!("{}: the product matches the file", dashboard.addr)
-        }
-        () => lines.join("\n") + "\n\nto make these changes, repeat the command with --yes",
+    let matches_file = is_confirmed || lines.is_empty();
+    Ok(if is_json {
+        serde_json::json!({"plan": lines, "warnings": warnings, "matches": matches_file})
+            .to_string()
+    } else if matches_file {
+        format!("{}: the product matches the file", dashboard.addr)
+    } else {
+        lines.join("\n") + "\n\nto make these changes, repeat the command with --yes"
     })
 }
 
@@ -129,7 +129,7 @@ async fn check_servers(dashboard: &Client<'_>, plan: &Plan<'_>) -> Result<Vec<St
         .into_iter()
         .partition(|flaw| flaw.is_unusable || (flaw.is_loss && is_promoted(&flaw.addr)));
     others.iter().for_each(|flaw| warn(&flaw.text));
-    let way_on = |flaw: FlawReport| {
+    let with_advice = |flaw: FlawReport| {
         if !flaw.is_loss {
             return flaw.text;
         }
@@ -142,13 +142,14 @@ async fn check_servers(dashboard: &Client<'_>, plan: &Plan<'_>) -> Result<Vec<St
     ensure!(
         fatal.is_empty(),
         "nothing was changed: {}",
-        Vec::from_iter(fatal.into_iter().map(way_on)).join("; ")
+        Vec::from_iter(fatal.into_iter().map(with_advice)).join("; ")
     );
     Ok(others.into_iter().map(|flaw| flaw.text).collect())
 }
 
-/// If a step only lacks a confirmation, adds the commands that take it with one.
-fn with_way_on(error: anyhow::Error, commands: &[String]) -> anyhow::Error {
+/// If a step was refused only for lack of a confirmation, adds to the error the commands that execute the
+/// step with a confirmation.
+fn with_confirming_commands(error: anyhow::Error, commands: &[String]) -> anyhow::Error {
     let risk = match error.downcast_ref() {
         _ if commands.is_empty() => return error,
         Some(RequestError::Unconfirmed(text)) => text,
@@ -185,7 +186,8 @@ fn read(path: &Path) -> Result<Vec<Vec<BackendAddr>>> {
     groups.iter().map(|group| group.iter().map(&mut server).collect()).collect()
 }
 
-/// The text of the parser would quote the line and its strings, which may be URLs with passwords.
+/// The error for an invalid file. The parser's own text would quote the line and its strings, which may be
+/// URLs with passwords.
 fn invalid(text: &str, error: &toml::de::Error) -> anyhow::Error {
     let start = error.span().map_or(0, |span| span.start);
     let line = 1 + text.bytes().take(start).filter(|byte| *byte == b'\n').count();
@@ -235,7 +237,8 @@ async fn execute(
             })
             .await?;
             wait_synchronized(dashboard, plan, target).await?;
-            // ORDER: until now, it has had the keys of its old group.
+            // ORDER: reads are only enabled now, because until now the replica has had the keys of its old
+            // group.
             if moved.is_some_and(|server| server.serves_reads) {
                 send(Order::SetReplicaReads {
                     group: Some(target),
@@ -261,13 +264,14 @@ async fn execute(
     }
 }
 
-/// A group must not lose a server before the listed ones have its keys.
+/// Waits until the listed replicas of a group have its keys. The group must not lose a server before that.
 async fn wait_synchronized(dashboard: &Client<'_>, plan: &Plan<'_>, id: u16) -> Result<()> {
     let is_awaited = |group, server: &ServerReport| group == id && plan.lists(id, &server.addr);
     wait_for_servers(dashboard, is_awaited).await
 }
 
-/// Waits until these replicas have the keys of their primaries, and none is about to stop.
+/// Waits until the replicas that `is_awaited` selects have the keys of their primaries, and none is about to
+/// stop.
 async fn wait_for_servers(
     dashboard: &Client<'_>,
     is_awaited: impl Fn(u16, &ServerReport) -> bool,
@@ -277,10 +281,12 @@ async fn wait_for_servers(
             for server in
                 group.servers.iter().skip(1).filter(|replica| is_awaited(group.id, replica))
             {
-                let event = match () {
-                    () if server.is_in_maintenance => "has restarted after its maintenance",
-                    () if !report.is_synchronized(server) => "has the keys of its primary",
-                    () => continue,
+                let event = if server.is_in_maintenance {
+                    "has restarted after its maintenance"
+                } else if !report.is_synchronized(server) {
+                    "has the keys of its primary"
+                } else {
+                    continue;
                 };
                 return Ok(Step::Running(format!("waiting until {} {event}", server.addr)));
             }

@@ -1,11 +1,12 @@
 //! `keyway admin group check-server`: whether a server has its place in the product. Pure.
 //!
-//! The readiness probes of the chart use it, so that Kubernetes stops no primary while its replica lacks the keys.
+//! The readiness probes of the chart use this command, so that Kubernetes stops no primary while its replica
+//! lacks the keys.
 
 use admin_api::product::ProductReport;
 use anyhow::{Context as _, Result, bail, ensure};
 
-/// `primary` or `replica`. The error says why the server is neither.
+/// The role of a server that is ready: `primary` or `replica`. The error says why the server is not ready.
 pub(super) fn role(
     report: &ProductReport,
     addr: &str,

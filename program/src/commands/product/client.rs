@@ -30,16 +30,16 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a response. An order waits for proxies.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long the dashboards may be without a leader after it has stopped in order.
+/// How long the dashboards may be without a leader after the leader has shut down cleanly.
 const ELECTION_TIME: Duration = Duration::from_secs(5);
 
-/// A dashboard.
+/// A client for the HTTP API of a dashboard.
 pub(crate) struct Client<'a> {
     http: HttpClient,
     pub(super) addr: &'a BackendAddr,
-    /// Further dashboards of the product, for requests that the first one cannot get.
+    /// Further dashboards of the product. They get the requests that do not reach the first one.
     others: &'a [BackendAddr],
-    /// `user:password`.
+    /// The login, as `user:password`.
     login: Option<&'a str>,
     /// The flag that confirms a risk for keys, and whether it is given.
     confirmation: Option<(&'static str, bool)>,
@@ -140,7 +140,8 @@ impl<'a> Client<'a> {
         admin_api::from_json(&body).with_context(|| format!("read the response of {}", self.addr))
     }
 
-    /// Shows the warnings about the order that was just accepted. It runs even if the events cannot be read.
+    /// Shows the warnings about the order that was just accepted. The order runs even if the events cannot be
+    /// read, so that error is ignored.
     async fn show_warning(&self) {
         let events = self.product().await.map(|product| product.events).unwrap_or_default();
         let Some(newest) = events.first() else { return };

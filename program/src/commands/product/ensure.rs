@@ -8,7 +8,8 @@ use routing::BackendAddr;
 use super::Client;
 use crate::admin::error::RequestError;
 
-/// Returns the orders that were executed. A server whose keys would be lost is refused, with the command that accepts that.
+/// Adds the missing servers, and returns the orders that were executed. A server whose keys would be lost is
+/// refused, and the error names the command that accepts the loss.
 pub(super) async fn run(dashboard: &Client<'_>, groups: &[Vec<BackendAddr>]) -> Result<Vec<Order>> {
     let mut report = dashboard.product().await?;
     let mut executed = Vec::new();
@@ -18,19 +19,19 @@ pub(super) async fn run(dashboard: &Client<'_>, groups: &[Vec<BackendAddr>]) -> 
             addrs.extend(servers.first().map(ToString::to_string));
         }
     }
-    // In one order, so that the first groups share the slots.
+    // All new groups are added with a single request, so that the first groups share the slots.
     if !addrs.is_empty() {
-        let way_on = format!("group add {} --yes", addrs.join(" "));
+        let confirming_command = format!("group add {} --yes", addrs.join(" "));
         let order = Order::AddServers { addrs };
         if let Err(error) = dashboard.order(&order).await {
-            return Err(refusal(&[risk_of(error)?], &[way_on]));
+            return Err(refusal(&[risk_of(error)?], &[confirming_command]));
         }
         executed.push(order);
         report = dashboard.product().await?;
     }
     // A machine returns with several servers, so one refusal names them all.
     let mut risks = Vec::new();
-    let mut ways_on = Vec::new();
+    let mut confirming_commands = Vec::new();
     for servers in groups {
         let group = group_of(&report, servers)?.context("a new group has just been removed")?;
         for server in servers.iter().filter(|server| report.group_of(server.as_str()).is_none()) {
@@ -39,7 +40,7 @@ pub(super) async fn run(dashboard: &Client<'_>, groups: &[Vec<BackendAddr>]) -> 
             if let Err(error) = dashboard.order(&order).await {
                 let Some(addr) = alias_in(&error, &report, group, servers) else {
                     risks.push(risk_of(error)?);
-                    ways_on.push(format!("group add-replica {group} {server} --yes"));
+                    confirming_commands.push(format!("group add-replica {group} {server} --yes"));
                     continue;
                 };
                 dashboard.order(&Order::RemoveServer { group, addr }).await?;
@@ -48,10 +49,11 @@ pub(super) async fn run(dashboard: &Client<'_>, groups: &[Vec<BackendAddr>]) -> 
             executed.push(order);
         }
     }
-    if risks.is_empty() { Ok(executed) } else { Err(refusal(&risks, &ways_on)) }
+    if risks.is_empty() { Ok(executed) } else { Err(refusal(&risks, &confirming_commands)) }
 }
 
-/// A replica that already follows is found by its IP address. Returns that address, which its listed name replaces.
+/// The address under which a group already has the server that `error` refuses. The dashboard finds a replica
+/// that already follows by its IP address, and the listed name has to replace that address.
 fn alias_in(
     error: &Error,
     report: &ProductReport,
@@ -74,9 +76,9 @@ fn risk_of(error: Error) -> Result<String> {
     }
 }
 
-fn refusal(risks: &[String], ways_on: &[String]) -> Error {
+fn refusal(risks: &[String], confirming_commands: &[String]) -> Error {
     let risks = risks.join("; ");
-    let commands = ways_on.join("` and `keyway admin ");
+    let commands = confirming_commands.join("` and `keyway admin ");
     RequestError::Refused(format!(
         "{risks}. To accept this, run `keyway admin {commands}`, and then repeat this command"
     ))

@@ -25,7 +25,7 @@ pub(super) async fn run(
     let mut may_evict = false;
     if matches!(command, ImportCommand::Verify | ImportCommand::Finish { .. }) {
         let import = dashboard.product().await?.import;
-        // Only such an import serves no reads after its copy.
+        // Only an import that may evict keys serves no reads after its copy.
         may_evict = import.as_ref().is_some_and(|import| !import.serves_reads);
         import.iter().flat_map(|import| &import.warnings).for_each(|text| warn(text));
     }
@@ -140,7 +140,7 @@ fn until_copied(report: &ProductReport) -> Result<Step<()>> {
     }
 }
 
-/// The result with this id. `None`: the import is finished.
+/// Waits for the result of the check with this id. Returns `None` if the import is finished.
 async fn wait_for(dashboard: &Client<'_>, id: &str) -> Result<Option<ImportCheck>> {
     let step = |report: &ProductReport| match &report.import {
         None if report.is_import_finished => Ok(Step::Ended(None)),

@@ -61,7 +61,8 @@ pub(crate) async fn run(
     })
 }
 
-/// Drops the work at a signal, so that the caller can still clean up.
+/// Runs `work` until it ends or a signal arrives. A signal drops the work and becomes an error, so that the
+/// caller can still clean up.
 async fn interruptible<T>(
     signals: &mut Signals,
     work: impl Future<Output = Result<T>>,

@@ -11,7 +11,7 @@ use crate::cli::{
     GroupCommand, MigrationsCommand, ProductCommand, ProxiesCommand, SentinelsCommand,
 };
 
-/// The risks that have their own options. That of scripts is only accepted after a refusal.
+/// The accepted risks that have their own options. The risk for scripts is only accepted after a refusal.
 pub(super) fn allowed(eviction: bool, broken_scripts: bool) -> Allowed {
     Allowed { eviction, broken_scripts, scripts: false }
 }
@@ -19,7 +19,7 @@ pub(super) fn allowed(eviction: bool, broken_scripts: bool) -> Allowed {
 /// The order for a command.
 pub(super) async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> Result<Order> {
     Ok(match command {
-        // These have no order, or one with a response.
+        // These commands have no order, or have their own function that reads the response.
         ProductCommand::Status
         | ProductCommand::Health(_)
         | ProductCommand::Apply(_)
@@ -120,7 +120,9 @@ fn migrations_order(command: &MigrationsCommand) -> Order {
     }
 }
 
-/// Earlier versions of the dashboard, which do not report `failover`, assign slots without a look at their keys.
+/// Refuses to assign slots that are still served, whose keys would be left behind. Only earlier versions of
+/// the dashboard need this check: they assign slots without a look at their keys, and do not report
+/// `failover`.
 async fn check_offline(dashboard: &Client<'_>, slots: &SlotSet) -> Result<()> {
     let report = dashboard.product().await?;
     let served = slots.iter().find(|slot| !report.offline.contains(*slot));

@@ -13,9 +13,9 @@ use crate::commands::slots::{FAILED_POLLS_MAX, show, warn};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What a report shows.
+/// The state of the awaited work, as one report shows it.
 pub(super) enum Step<T> {
-    /// With a line about the progress.
+    /// The work continues. The text is a line about its progress.
     Running(String),
     Ended(T),
 }

@@ -69,7 +69,7 @@ async fn start(
         report = dashboard.product().await?;
     }
     let group = target(&report, args)?.with_context(|| format!("no group has {}", args.to))?;
-    // The dashboard refuses those that are leaving the group.
+    // Slots that are leaving the group stay in the order, so that the dashboard refuses them.
     let moving = report.moving_slots();
     let is_leaving = |slot| {
         moving.contains(slot)

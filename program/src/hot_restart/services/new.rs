@@ -40,12 +40,12 @@ pub(crate) struct OldServices {
     is_serving: watch::Sender<bool>,
 }
 
-/// A service of that process.
+/// A service of the old process.
 pub(crate) struct OldService {
     pub(crate) offered: OfferedService,
-    /// The name of the service that continues it in this process.
+    /// The name of the service that continues this one in the new process.
     pub(crate) successor: Option<String>,
-    /// Receives its clients.
+    /// Receives the clients of the service.
     link: Link,
 }
 

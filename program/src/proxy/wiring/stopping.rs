@@ -63,7 +63,7 @@ impl Proxy {
         let replaced = self.coordination.replaced();
         match successor.pass_on(clients, done).await {
             Ok(Passed::Done) => replaced.await,
-            // Their writes are executed, so the slot update waits for them.
+            // The writes of held replies are already executed, so the slot update waits for these replies.
             Ok(Passed::MustEnd) if self.workers.shared().in_sync.has_held_replies() => {}
             Ok(Passed::MustEnd) => return LAST_REQUESTS_TIMEOUT.min(deadline),
             Err(error) => {
@@ -77,7 +77,7 @@ impl Proxy {
         deadline
     }
 
-    /// No process replaces this one, so it follows its dashboard while it stops.
+    /// Reports a shutdown without a successor. The proxy keeps following its dashboard while it stops.
     pub(crate) fn leave(&self) {
         self.registration.leave();
     }
@@ -92,7 +92,7 @@ impl Proxy {
         if let Some(mover) = &self.mover {
             let _ = mover.send(HaltMoves).await;
         }
-        // Its worker may hang.
+        // The worker of the listener may hang.
         let _ =
             tokio::time::timeout(LISTENER_STOP_TIMEOUT, self.client_listener.send(StopListening))
                 .await;
@@ -132,7 +132,8 @@ impl Proxy {
 
 /// Waits until all workers have finished their requests.
 async fn drain(supervisors: &[Addr<SupervisorActor>]) {
-    let drains: Vec<_> = supervisors.iter().map(|s| net::spawn(s.send(Drain))).collect();
+    let drains: Vec<_> =
+        supervisors.iter().map(|supervisor| net::spawn(supervisor.send(Drain))).collect();
     for drain in drains {
         let _ = drain.await;
     }

@@ -101,17 +101,18 @@ impl Entry {
         self.succeeded();
     }
 
-    /// The settings with which it accepts clients. `None`: it accepts none.
+    /// The settings with which the service accepts clients, or `None` if it accepts none.
     pub(super) fn served(&self) -> Option<&Service> {
         let of_proxy = self.running.as_ref().map(|running| &running.service);
         of_proxy.or(self.relayed.as_ref().map(|relayed| &relayed.service))
     }
 
-    /// The next failure is a new one.
+    /// Forgets the earlier failures, so that the next failure counts as the first.
     pub(super) fn succeeded(&mut self) {
         self.waits_for_port = false;
         self.backoff.reset();
-        (self.retry_at, self.failures) = (None, 0);
+        self.retry_at = None;
+        self.failures = 0;
         self.failure.clear();
     }
 
@@ -125,7 +126,11 @@ impl Entry {
         self.failures += 1;
         let text = format!("{error:#}");
         let is_new = self.failures > 1 && self.failure != text;
-        is_new.then(|| self.failure.clone_from(&text)).map(|()| text)
+        if !is_new {
+            return None;
+        }
+        self.failure.clone_from(&text);
+        Some(text)
     }
 
     /// Whether the running proxy has the wanted settings and servers. It can change some of its servers itself.
@@ -264,9 +269,12 @@ impl Entry {
         Ok(Some(OfferedService { state, socket: sockets.clients.try_clone()? }))
     }
 
-    /// The running proxy continues, because the one that should replace it has failed.
+    /// Lets clients of the running proxy change its password again, because the proxy that should replace it
+    /// has failed.
     pub(super) fn thaw(&self) {
-        self.running.iter().for_each(|running| running.proxy.shared.users.thaw_password());
+        if let Some(running) = &self.running {
+            running.proxy.shared.users.thaw_password();
+        }
     }
 
     /// Finishes the requests in flight, and disconnects the clients. A relay continues with its open connections for at most

@@ -56,7 +56,7 @@ impl Supervisor {
             return Ok(());
         };
         let log = self.process.log.clone();
-        // ORDER: before the old process ends, which would remove the file.
+        // ORDER: the pidfile is replaced before the old process ends, which would remove the file.
         self.pidfile = self.process.pidfile.as_deref().and_then(|path| replace_pidfile(path, &log));
         old.take_over(|name| self.entries.get(name)?.listener(), progress, log).await
     }

@@ -1,4 +1,5 @@
-//! A TCP service with its relay. That takes all changes while it runs, so it is never replaced within a process.
+//! A TCP service with its relay. The relay takes all changes while it runs, so it is never replaced within a
+//! process.
 
 use std::io;
 use std::net::TcpListener;

@@ -12,13 +12,15 @@ use super::plan::Wanted;
 pub(super) struct Transfer<'r> {
     pub(super) addr: String,
     pub(super) from: &'r GroupReport,
-    /// The place of its list in the file.
+    /// The index, in the file, of the list that names the server.
     pub(super) to: usize,
-    /// Its present group only has another replica after the removal of a group has freed one.
+    /// The transfer has to wait: the server's present group only gets another replica when the removal of a
+    /// group has freed one.
     pub(super) is_late: bool,
 }
 
-/// The group of each list; `None`: a new one. A group belongs to the list that begins with one of its servers, and otherwise to the one with most of them.
+/// The group that each list of the file stands for, or `None` for a new group. A group belongs to the list
+/// that begins with one of its servers, and otherwise to the list with most of its servers.
 ///
 /// Each step of a plan only strengthens these pairs, so they do not change while it runs.
 pub(super) fn matched(
@@ -56,7 +58,8 @@ pub(super) fn matched(
     Ok(ids)
 }
 
-/// In an order in which each group keeps a listed replica, if it has to end with one.
+/// The servers that change their groups, in an order in which each group keeps a listed replica if the file
+/// gives it one.
 pub(super) fn transfers<'r>(
     report: &'r ProductReport,
     wanted: &Wanted,

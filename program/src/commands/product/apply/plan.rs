@@ -40,14 +40,15 @@ impl Wanted {
     }
 }
 
-/// In the order of execution: nothing is removed before its replacement is there.
+/// One step of a plan. The variants are in the order of execution: nothing is removed before its replacement
+/// is there.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Change {
     KeepGroup(u16),
     AddGroup(String),
     AddReplica(u16, String),
     AwaitMigrations,
-    /// From a group to that of another server.
+    /// Moves a replica. The fields are its present group, its address, and a server of its new group.
     MoveReplica(u16, String, String),
     Promote(u16, String),
     RemoveServer(u16, String),
@@ -101,19 +102,25 @@ impl<'w> Plan<'w> {
             };
             let own = Vec::from_iter(servers.iter().filter(is_settled).cloned());
             match id {
-                Some(id) => drop(kept.insert(*id, servers.as_slice())),
+                Some(id) => {
+                    kept.insert(*id, servers.as_slice());
+                }
                 None => changes.push(Change::AddGroup(Listed(&own, ", ").to_string())),
             }
             settled.push(own);
         }
         let plan = Self { changes: Vec::new(), settled, kept, wanted };
+        // A listed group has no slots, or a group that has to go still has some.
         let is_uneven =
             |group: &GroupReport| plan.kept.contains_key(&group.id) == group.slots.is_empty();
         let spreads = plan.changed(report).any(is_uneven) && !plan.moves(report).is_empty();
-        changes.extend(
-            (!changes.is_empty() || spreads).then_some(Change::Spread(wanted.groups.len())),
-        );
-        changes.extend((!report.moving_slots().is_empty()).then_some(Change::AwaitMigrations));
+        let adds_group = !changes.is_empty();
+        if adds_group || spreads {
+            changes.push(Change::Spread(wanted.groups.len()));
+        }
+        if !report.moving_slots().is_empty() {
+            changes.push(Change::AwaitMigrations);
+        }
         let transfers = places::transfers(report, wanted, &ids)?;
         let mut later = Vec::new();
         for group in plan.changed(report) {
@@ -149,7 +156,9 @@ impl<'w> Plan<'w> {
         changes
     }
 
-    /// `later`: what has to wait for the removal of a group. `awaits_transfer`: a replica that moves to this group does.
+    /// Adds the changes of one group to `changes`, or to `later` if they have to wait for the removal of a
+    /// group. `awaits_transfer` means that a replica which moves to this group has to wait for such a
+    /// removal.
     fn change_group(
         &self,
         report: &ProductReport,
@@ -162,7 +171,9 @@ impl<'w> Plan<'w> {
         let Some(listed) = self.kept.get(&id) else {
             return changes.push(Change::RemoveGroup(id));
         };
-        changes.extend(group.is_draining.then_some(Change::KeepGroup(id)));
+        if group.is_draining {
+            changes.push(Change::KeepGroup(id));
+        }
         let waiting = later.len();
         for addr in *listed {
             let change = Change::AddReplica(id, addr.to_string());
@@ -188,7 +199,8 @@ impl<'w> Plan<'w> {
         }
     }
 
-    /// That of the first listed server that is or can be in the group, and does not decline.
+    /// The promotion of the first listed server that is or can be in the group. Servers with the
+    /// `replica-priority` 0 come last.
     fn promotion(&self, group: &GroupReport) -> Option<Change> {
         let listed = self.kept.get(&group.id)?;
         let own = self.settled.iter().find(|own| own.iter().any(|addr| listed.contains(addr)))?;
@@ -286,7 +298,8 @@ impl<'w> Plan<'w> {
         vec![command]
     }
 
-    /// The new groups of slots. One request fills and empties all groups, so no key moves twice.
+    /// The new group of each slot that has to move. One request fills and empties all groups, so no key moves
+    /// twice.
     pub(super) fn moves(&self, report: &ProductReport) -> BTreeMap<u16, u16> {
         let mut groups = Vec::from_iter(self.changed(report));
         let count = self.kept.len();

@@ -65,7 +65,7 @@ fn of_proxy(proxy: Config) -> DashboardConfig {
     }
 }
 
-/// Fails if a primary refuses its login.
+/// The context for saving or loading keys. Fails if a primary cannot be reached or refuses its login.
 pub(super) async fn context(layout: &KeyLayout, logins: &Logins) -> Result<TransferContext> {
     for group in &layout.groups {
         let addr: BackendAddr = group.primary.parse()?;

@@ -55,7 +55,8 @@ fn is_unchanged(before: &ReachableKeys, after: &ReachableKeys) -> bool {
         && before.layout.groups.iter().all(|group| after.layout.groups.contains(group))
 }
 
-/// A copy of slots may have begun or ended between the forks. Its keys are known leftovers in both cases.
+/// Adds the leftovers of the `earlier` facts. A copy of slots may have begun or ended between the forks, and
+/// its keys are known leftovers in both cases.
 fn with_leftovers(facts: Option<KeyFacts>, earlier: Option<KeyFacts>) -> Option<KeyFacts> {
     let mut facts = facts?;
     facts.leftovers.extend(earlier?.leftovers);

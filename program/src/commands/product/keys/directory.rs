@@ -1,6 +1,6 @@
 //! The directory of a new backup, and the deletion of older ones beside it.
 //!
-//! It only deletes files that a backup has written, in directories that are named after a time.
+//! Only files that a backup has written are deleted, and only in directories that are named after a time.
 
 use std::fs::{self, DirBuilder};
 use std::num::NonZeroUsize;
@@ -29,7 +29,8 @@ pub(super) struct BackupDirectory {
 }
 
 impl BackupDirectory {
-    /// With `keep`, a subdirectory.
+    /// Creates the directory `given`, or with `keep` a subdirectory that is named after the time. Fails
+    /// unless the directory is empty.
     pub(super) fn create(given: &Path, keep: Option<NonZeroUsize>) -> Result<Self> {
         ensure!(
             given.as_os_str() != "-" && !given.to_string_lossy().contains("://"),
@@ -56,7 +57,8 @@ impl BackupDirectory {
         Ok(Self { path, keep, is_new })
     }
 
-    /// Returns the number of deleted backups. Those of other products stay.
+    /// Deletes the older backups that need not be kept, and returns their number. Backups of other products
+    /// stay.
     pub(super) fn delete_older(&self, new: &Manifest) -> Result<usize> {
         let Some((keep, parent)) = self.keep.zip(self.path.parent()) else { return Ok(0) };
         let is_named = |path: &PathBuf| {
@@ -93,7 +95,8 @@ impl BackupDirectory {
         let losses = Vec::from_iter(
             all.flat_map(|backup| &backup.facts).flat_map(|facts| facts.loss_times.clone()),
         );
-        // A backup with gaps only replaces others of its kind. After a complete one, they only matter for a loss.
+        // A backup with gaps only replaces other backups with gaps. After a complete backup, those with gaps
+        // only stay if they precede a loss of keys.
         let kept = if new.is_complete() {
             [
                 kept_times(&good, keep, new.time_ms, &losses),
@@ -109,7 +112,7 @@ impl BackupDirectory {
         };
         complete.retain(|(_, manifest)| !kept.contains(&manifest.time_ms));
         for (path, manifest) in &complete {
-            // Without the manifest, the rest is no backup.
+            // The manifest is deleted first: without it, the remaining files do not count as a backup.
             for file in
                 [MANIFEST_NAME].into_iter().chain(manifest.files()).map(|name| path.join(name))
             {
@@ -118,14 +121,15 @@ impl BackupDirectory {
                         .with_context(|| format!("delete `{}`", file.display()))?;
                 }
             }
-            // It stays if it has other files.
+            // The directory stays if it has other files.
             let _ = fs::remove_dir(path);
         }
         Ok(complete.len())
     }
 }
 
-/// Of the times of older backups, the latest ones, and the last one before each recent loss: only that has the lost keys.
+/// The times of the older backups that stay: the latest ones, and the last one before each recent loss of
+/// keys, because only that backup has the lost keys.
 fn kept_times(older: &[u64], keep: NonZeroUsize, now_ms: u64, losses: &[u64]) -> Vec<u64> {
     let losses = losses.iter().map(|time| time.saturating_mul(1000));
     let recent = losses.filter(|loss_ms| now_ms.saturating_sub(*loss_ms) < LOSS_KEPT_MS);
@@ -154,7 +158,7 @@ fn is_abandoned(path: &Path) -> bool {
 impl Drop for BackupDirectory {
     fn drop(&mut self) {
         if self.is_new {
-            // That fails unless it is empty.
+            // The removal fails unless the directory is empty.
             let _ = fs::remove_dir(&self.path);
         }
     }

@@ -37,9 +37,9 @@ struct LoadCommand<'a> {
     args: &'a LoadArgs,
     logins: &'a Logins,
     files: Rc<KeyFiles>,
-    /// It has begun to write keys, and has not written all.
+    /// The command has begun to write keys, and has not written all of them.
     is_writing: Cell<bool>,
-    /// It has closed a product that was open.
+    /// The command has closed a product that was open.
     has_closed: Cell<bool>,
 }
 
@@ -63,7 +63,7 @@ pub(super) async fn run(
     let loading = async {
         tokio::select! {
             biased;
-            // Otherwise a lost terminal would leave a product closed that has got no key yet.
+            // Without this branch, a lost terminal would leave the product closed before it has got any key.
             error = hangup(), if args.exclusive => Err(error),
             loaded = Box::pin(command.load(is_json)) => loaded,
         }
@@ -127,7 +127,7 @@ impl LoadCommand<'_> {
             self.reservation.keeping(&layout, Box::pin(write(&mut load, plan.keys))).await??;
         self.reservation.check(&layout).await?;
         self.reservation.release(Some(KeysResult::Loaded(loaded.keys))).await?;
-        // The same processes have confirmed the keys.
+        // Fails if a primary may have lost the keys since they were confirmed, for example by a restart.
         load.unconfirmed().await?;
         let mut lacks = [lacks(&loaded), plan.remarks.losses].concat();
         if self.args.exclusive {
@@ -215,7 +215,7 @@ impl LoadCommand<'_> {
     }
 }
 
-/// Returns an error at SIGHUP, unless the process ignores that, as under `nohup`.
+/// Returns an error at SIGHUP, unless the process ignores that signal, as under `nohup`.
 async fn hangup() -> anyhow::Error {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
@@ -233,7 +233,7 @@ async fn hangup() -> anyhow::Error {
     }
 }
 
-/// Returns when a replica of each group has the keys.
+/// Writes the keys, and waits until a replica of each group has them.
 async fn write(load: &mut KeyLoad, keys: u64) -> Result<Loaded> {
     let progress = Progress::new("loaded", keys);
     let loaded = load.write(&|keys| progress.count(keys)).await?;

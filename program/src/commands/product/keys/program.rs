@@ -49,7 +49,7 @@ impl RunningProgram {
 
 impl Drop for RunningProgram {
     fn drop(&mut self) {
-        // Both fail if it has ended already.
+        // Both calls may fail if the process has ended already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

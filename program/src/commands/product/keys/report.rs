@@ -77,7 +77,8 @@ impl Waiting {
     }
 }
 
-/// Tells the dashboard a result, for `status`. That does not change the result.
+/// Reports a result to the dashboard, for `status`. If the report fails, the result of the command stays the
+/// same.
 pub(super) async fn note(dashboard: &Client<'_>, note: BackupNote) {
     if let Err(error) = dashboard.order(&Order::NoteBackup { note }).await {
         let text = format!("{error:#}");

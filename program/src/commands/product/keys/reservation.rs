@@ -17,7 +17,7 @@ use crate::admin::error::RequestError;
 const WAIT_MAX: Duration = Duration::from_mins(10);
 const EXTENSION_PERIOD: Duration = Duration::from_secs(1);
 
-/// Longer than the election of a leader.
+/// How long the dashboard may fail to extend the reservation. This is longer than the election of a leader.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// A reservation at the dashboard, which keeps slots and rules as they are while keys are saved or
@@ -33,7 +33,7 @@ impl<'a> Reservation<'a> {
         Self { dashboard, id: format!("{:016x}", RandomState::new().hash_one(0)), is_load }
     }
 
-    /// Waits for migrations and promotions.
+    /// Begins the reservation, after waiting for running migrations and promotions.
     pub(super) async fn begin(&self) -> Result<KeyLayout> {
         when_possible(|| self.extend()).await
     }
@@ -44,7 +44,7 @@ impl<'a> Reservation<'a> {
             .context("read where the keys are")
     }
 
-    /// Extends it, and fails if the keys are somewhere else now.
+    /// Extends the reservation, and fails if the keys are no longer where `layout` says.
     pub(super) async fn check(&self, layout: &KeyLayout) -> Result<()> {
         let end = Instant::now() + SILENCE_MAX;
         loop {
@@ -113,7 +113,7 @@ impl<'a> Reservation<'a> {
         marked.await.map_err(|error| format!("{error:#}"))
     }
 
-    /// Returns when no client uses keys any more.
+    /// Closes the product for clients, and returns when no client uses keys any more.
     pub(super) async fn close_product(&self) -> Result<()> {
         let order = Order::CloseKeys { id: Some(self.id.clone()) };
         self.dashboard.order(&order).await.map(drop).context("close the product")

@@ -40,7 +40,7 @@ struct SaveCommand<'a> {
 struct Saved {
     directory: BackupDirectory,
     manifest: Manifest,
-    /// The number of older backups that it has replaced.
+    /// The number of older backups that this one has replaced.
     deleted: usize,
 }
 
@@ -154,7 +154,7 @@ impl SaveCommand<'_> {
     }
 }
 
-/// After a recent loss of keys, the new backup is not the one to restore.
+/// Warns if a group has recently lost keys, because the new backup is then not the one to restore.
 fn warn_of_losses(manifest: &Manifest) {
     let losses = manifest.facts.iter().flat_map(|facts| &facts.loss_times);
     if let Some(loss_ms) = losses.map(|time| time.saturating_mul(1000)).max()

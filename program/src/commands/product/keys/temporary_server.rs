@@ -1,6 +1,7 @@
 //! A server for a trial restore. It only listens on a private Unix socket, saves nothing, and ends with its owner.
 //!
-//! The machine may also run the servers of a product. So it gets half of the available memory, and is killed first in a shortage.
+//! The machine may also run the servers of a product. So the temporary server only gets half of the available
+//! memory, and is killed first if memory runs out.
 
 use std::fs::{self, DirBuilder};
 use std::hash::{BuildHasher as _, RandomState};
@@ -23,11 +24,11 @@ const START_PERIOD: Duration = Duration::from_millis(20);
 pub(super) struct TemporaryServer {
     _process: RunningProgram,
     directory: PrivateDirectory,
-    /// Its `maxmemory`.
+    /// The `maxmemory` of the server.
     pub(super) memory: u64,
 }
 
-/// A new directory that is deleted with this.
+/// A new directory that is deleted when this value is dropped.
 struct PrivateDirectory(PathBuf);
 
 impl PrivateDirectory {
@@ -48,7 +49,7 @@ impl PrivateDirectory {
 
 impl Drop for PrivateDirectory {
     fn drop(&mut self) {
-        // It only has a socket.
+        // The directory only has a socket.
         let _ = fs::remove_dir_all(&self.0);
     }
 }

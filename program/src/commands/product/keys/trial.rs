@@ -24,7 +24,7 @@ use crate::commands::slots::{show, warn};
 /// The value of `--load-into` for a server of the command itself.
 const TEMPORARY: &str = "temporary";
 
-/// Somewhat less than a week, so that a nightly job keeps its day.
+/// The time between weekly restores. It is somewhat less than a week, so that a nightly job keeps its day.
 const WEEKLY_PERIOD: Duration = Duration::from_hours(156);
 
 /// Why a restore is not proven.
@@ -48,7 +48,7 @@ impl From<TrialError> for anyhow::Error {
 pub(super) struct TrialReport {
     /// The loaded keys.
     keys: u64,
-    /// Those that were compared. The others expire within a minute, or have recorded changes.
+    /// The keys that were compared. The others expire within a minute, or have recorded changes.
     equal: u64,
     load_ms: u128,
 }
@@ -159,7 +159,7 @@ async fn try_restore(
     let faults = [plan.remarks.refusals.clone(), plan.remarks.losses.clone()].concat();
     if !faults.is_empty() {
         let error = anyhow!("{}", printable(&faults.join(". Also, ")));
-        // The new servers of a recovery would refuse it, too.
+        // The new servers of a recovery would refuse an oversized value, too.
         if plan.has_oversized_value {
             return Err(TrialError::Failed(error));
         }
@@ -194,7 +194,8 @@ async fn try_restore(
     Ok(report)
 }
 
-/// If the files have no fault by themselves, the server is too small, too old or too restricted.
+/// Decides whether an error counts against the backup. If the files have no fault by themselves, the server
+/// is too small, too old or too restricted.
 async fn blame(files: &KeyFiles, error: anyhow::Error) -> TrialError {
     match files.check().await {
         Ok((_, remarks)) if remarks.refusals.is_empty() && remarks.losses.is_empty() => {

@@ -16,7 +16,7 @@ use crate::commands::slots::show;
 use crate::process::output;
 use crate::proxy::Signals;
 
-/// The pauses between questions grow up to [`PROGRESS_PERIOD`].
+/// The first pause between polls. The pauses grow up to [`PROGRESS_PERIOD`].
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
 /// Runs the command, and returns its output.
