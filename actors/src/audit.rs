@@ -2,8 +2,9 @@
 //!
 //! The file is only appended to, and opened for each line, so it can be rotated at any time.
 //!
-//! Bounds: anyone can cause refusals, so each kind has at most [`REFUSALS_PER_SECOND`] lines; the next one has the number of the
-//! omitted ones. Workers never wait for the disk: their lines wait in a queue of [`QUEUED_MAX`].
+//! Bounds: anyone can cause refusals, so each kind has at most [`REFUSALS_PER_SECOND`] lines per second. The
+//! next line has the number of omitted lines. Workers never wait for the disk: their lines wait in a queue of
+//! [`QUEUED_MAX`].
 
 pub(crate) mod replies;
 
@@ -26,7 +27,7 @@ const QUEUED_MAX: usize = 4096;
 /// One request.
 #[derive(Debug, Default, Serialize)]
 pub struct AuditEntry {
-    /// Who has sent it; empty if that is not known.
+    /// The user that has sent the request; empty if it is not known.
     pub user: String,
     /// The address of the connection.
     pub from: String,
@@ -37,7 +38,7 @@ pub struct AuditEntry {
     pub details: serde_json::Value,
     /// `ok`, `queued`, `sent` or `refused`.
     pub result: &'static str,
-    /// Why it was refused.
+    /// Why the request was refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -53,11 +54,11 @@ impl AuditEntry {
 /// Refusals with a common limit.
 #[derive(Clone, Copy, Debug)]
 pub enum RefusalKind {
-    /// Of the admin API, without a valid password.
+    /// Requests to the admin API without a valid password.
     Admin,
-    /// Of handshakes and logins of clients.
+    /// Handshakes and logins of clients.
     Login,
-    /// Of the requests of clients.
+    /// Requests of clients.
     Request,
 }
 
@@ -94,7 +95,7 @@ impl AuditLog {
     /// Creates the file if it does not exist.
     ///
     /// # Errors
-    /// It cannot be written.
+    /// The file cannot be written.
     pub fn open(path: &Path) -> io::Result<Self> {
         let file = Arc::new(AuditFile {
             path: path.to_owned(),
@@ -110,7 +111,8 @@ impl AuditLog {
         Ok(Self { file, queue, refusals: Mutex::default() })
     }
 
-    /// Writes a line before it returns. With a `kind`, it may be omitted.
+    /// Writes a line before it returns. With a `kind`, the line is omitted if there are too many refusals of
+    /// this kind.
     pub fn write(&self, entry: &AuditEntry, kind: Option<RefusalKind>) {
         if let Some(line) = self.line(entry, kind) {
             self.file.append(&line);

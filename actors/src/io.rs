@@ -36,6 +36,6 @@ pub(crate) const UNDIVIDED_BYTES_MAX: usize = 256 * 1024;
 
 /// Wakes the task again after the worker has looked at all its sockets. A task that wakes itself would run up to 61 times first.
 pub(crate) fn end_turn(cx: &mut Context<'_>) {
-    // Its first poll defers the waker, and is always pending.
+    // The first poll of `yield_now` defers the waker, and is always pending.
     let _ = pin!(tokio::task::yield_now()).poll(cx);
 }

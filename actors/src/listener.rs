@@ -9,14 +9,13 @@
 //! connection because there are no file descriptors, the actor pauses for [`REFUSED_PAUSE`], and
 //! clients wait in the backlog.
 //!
-//! It runs on the thread of the first worker, so a new connection wakes at most the thread that serves it. With TLS, it has its own
-//! thread, so that handshakes delay nothing else (`admission.rs`).
+//! The actor runs on the thread of the first worker, so a new connection wakes at most the thread that serves
+//! it. With TLS, the actor has its own thread, so that handshakes delay nothing else (`admission.rs`).
 //!
-//! Bounds: `proxy_max_clients`. A client above the limit gets the error of Redis and is closed, unless it can take the
-//! place of one that waits for a slow server (`worker/places.rs`). So is
-//! a client that connects before the proxy is online, unless the port opens only then
-//! ([`ClientSocket`]), and a client whose socket would use a file descriptor that is reserved for
-//! backends, the admin API and files.
+//! Bounds: `proxy_max_clients`. A client above the limit gets the error of Redis and is closed, unless it can
+//! take the place of a client that waits for a slow server (`worker/places.rs`). A client is also refused if
+//! it connects before the proxy is online, unless the port opens only then ([`ClientSocket`]), or if its
+//! socket would use a file descriptor that is reserved for backends, the admin API and files.
 
 mod admission;
 
@@ -78,7 +77,7 @@ impl From<TcpListener> for ClientSocket {
 pub struct OtherSockets {
     /// The socket of `tls_listen`, unless it is the only port.
     pub tls: Option<TcpListener>,
-    /// That of `unix_socket`.
+    /// The socket of `unix_socket`.
     pub unix: Option<UnixListener>,
 }
 
@@ -224,7 +223,7 @@ impl Accept {
             Self::Tcp(acceptor, port) => acceptor.poll_accept(cx).map_ok(|client| (client, *port)),
             Self::Unix(listener) => {
                 let (io, _) = ready!(listener.poll_accept(cx))?;
-                // It needs the same system calls as TCP.
+                // A Unix socket needs the same system calls as a TCP socket, so it gets the same type.
                 let io = OwnedFd::from(io.into_std()?).into();
                 let peer = (Ipv4Addr::LOCALHOST, 0).into();
                 Poll::Ready(Ok((Accepted { io, peer, local: None }, Port::Unix)))
@@ -271,7 +270,7 @@ impl Handler<HandedClient> for ListenerActor {
         let HandedClient { socket, state, unread, subscriber } = client;
         let peer = state.peer;
         let id = state.id;
-        // The options of the socket were set by the other process, such as that it does not block.
+        // The other process has set the options of the socket, such as the non-blocking mode.
         let io = TcpStream::from(socket);
         let local = io.local_addr().ok();
         let handed = Box::new(Arrival { state, unread, subscriber });

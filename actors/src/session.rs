@@ -158,7 +158,7 @@ pub struct SessionActor {
     window: ReplyWindow,
     pipeline: Pipeline,
     reply_sizes: ReplySizes,
-    /// Set while its pipelines are too deep for the shared connections.
+    /// Set while the pipelines of the client are too deep for the shared connections.
     bulk: Option<Box<bulk::Bulk>>,
     out: OutBuffer,
     pushes: Pushes,
@@ -186,7 +186,8 @@ impl SessionActor {
         Self::with_client(worker, links, client, slot, io)
     }
 
-    /// Logs a new client in if its user needs no password. `certified`: the user that its certificate names.
+    /// Logs a new client in if its user needs no password. `certified` is the user that the certificate of
+    /// the client names.
     pub(crate) fn greet(&mut self, certified: Option<&str>) {
         if !self.client.log_in_without_password(certified, &self.worker, &self.links.logins) {
             resp::encode::error(self.out.tail(), text::MAX_USER_CLIENTS);
@@ -196,7 +197,8 @@ impl SessionActor {
                 .and_then(|name| self.worker.settings.file_user(name))
                 .is_some_and(|user| !user.passwords.is_enabled)
         {
-            // It would have the rights of the user `default`, which may be more than it had.
+            // The client would have the rights of the user `default`, which may be more than its disabled
+            // user had.
             resp::encode::error(self.out.tail(), text::CERTIFIED_USER_DISABLED);
             self.drain(CloseReason::AfterReply);
         }
@@ -323,7 +325,8 @@ impl Handler<DrainSession> for SessionActor {
 
     fn handle(&mut self, _: DrainSession, ctx: &mut Self::Context) {
         let is_blocked = closing::interrupt(self, interruption::Cause::Close);
-        // Such a command takes nothing from a server.
+        // A cancellable command that is not a running blocking command takes nothing from a server, so
+        // closing loses no element.
         let may_never_end = self.cancellable.is_some() && !is_blocked;
         if may_never_end || (self.window.is_empty() && self.out.is_empty()) {
             self.close(CloseReason::Shutdown, ctx);
@@ -383,7 +386,8 @@ impl SessionActor {
         Ok(())
     }
 
-    /// This client has grown beyond the memory limit, so it is closed, or one with a higher rank.
+    /// Frees memory after this client has grown beyond the memory limit: closes this client, or one with a
+    /// higher rank.
     #[cold]
     fn make_room(&self) -> Result<(), CloseReason> {
         if self.client.record.must_free_memory(&self.worker) {

@@ -44,7 +44,7 @@ pub(crate) struct TrackingClient {
     options: RefCell<TrackingOptions>,
     /// What the client had selected when it enabled tracking.
     mode: ConnMode,
-    /// The client has disabled tracking or has disconnected.
+    /// Whether the client has disabled tracking or has disconnected.
     is_ended: Cell<bool>,
 }
 
@@ -59,7 +59,7 @@ impl TrackingClient {
         *self.redirect.borrow_mut() = redirect;
     }
 
-    /// The mode of its connections.
+    /// The mode of the client's connections to the servers.
     pub(crate) fn mode(&self) -> ConnMode {
         self.mode
     }
@@ -71,7 +71,7 @@ impl TrackingClient {
         }
     }
 
-    /// Everything that the client has cached may be outdated.
+    /// Tells the client that everything it has cached may be outdated.
     pub(crate) fn invalidate_all(&self) {
         self.invalidate(Bytes::from_static(ALL_KEYS));
     }
@@ -151,7 +151,8 @@ impl TrackingClients {
         }
     }
 
-    /// Slots have other servers, which do not know what the clients have read.
+    /// Invalidates the caches of all clients. Called when slots get other servers, which do not know what the
+    /// clients have read.
     pub(crate) fn invalidate_all(&self) {
         for client in self.clients.borrow().values() {
             client.invalidate_all();

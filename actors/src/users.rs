@@ -25,7 +25,7 @@ use acl_log::AclLog;
 /// What all workers share about the users of clients.
 #[derive(Debug)]
 pub struct ClientUsers {
-    /// `session_auth`.
+    /// The password in the setting `session_auth`.
     configured: Secret,
     password: Mutex<Password>,
     pub(crate) log: AclLog,
@@ -39,7 +39,7 @@ pub struct ClientUsers {
 struct Password {
     /// `session_auth`, until `CONFIG SET requirepass` changes it.
     current: Secret,
-    /// A new proxy has received the password, and would miss a change.
+    /// Whether changes are refused. A new proxy has received the password, and would miss a change.
     is_frozen: bool,
 }
 

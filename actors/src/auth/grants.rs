@@ -1,7 +1,7 @@
 //! The permissions of a login, as far as the proxy can evaluate them.
 //!
-//! For a user of `acl_file`, the proxy decides everything. For a user of the servers, it only allows requests without asking, and
-//! only while all of this holds:
+//! For a user of `acl_file`, the proxy decides everything. For a user of the servers, the proxy allows a
+//! request without asking them only while all of these conditions hold:
 //!
 //! * all servers have answered recently, and the proxy understands all their rules;
 //! * no user has been changed through this proxy since;
@@ -32,16 +32,16 @@ pub(crate) enum Grants {
 /// A user whose scripts have to be restricted: see `script_user.rs`.
 pub(crate) struct ScriptUser {
     pub(crate) name: Box<str>,
-    /// `None` if they are not known.
+    /// The permissions of the user; `None` if they are not known.
     pub(crate) grants: Option<Rc<Grants>>,
 }
 
 /// The permissions of a user of the servers.
 pub(crate) struct ServerGrants {
     pub(super) rules: RulesByServer,
-    /// Without duplicates. `None` if a rule is not understood.
+    /// The permissions on the servers, without duplicates. `None` if a rule is not understood.
     permissions: Option<Vec<AclPermissions>>,
-    /// By the id of a command.
+    /// Whether a server has allowed a command before, by the id of the command.
     confirmed: Box<[Cell<bool>]>,
     /// When all servers were last asked and have answered.
     pub(super) asked: Cell<Option<Moment>>,
@@ -64,7 +64,9 @@ impl ServerGrants {
     pub(super) fn new(rules: RulesByServer, worker: &Worker) -> Self {
         let mut permissions: Option<Vec<_>> =
             rules.iter().map(|(_, rules)| AclPermissions::of(rules)).collect();
-        permissions.iter_mut().for_each(Vec::dedup);
+        if let Some(permissions) = &mut permissions {
+            permissions.dedup();
+        }
         let confirmed = vec![Cell::new(false); worker.commands.len()].into();
         Self { rules, permissions, confirmed, asked: Cell::default() }
     }
@@ -88,7 +90,8 @@ impl ServerGrants {
             && self.permissions.as_ref().is_some_and(|all| all.iter().all(allows))
     }
 
-    /// A server has allowed a request with this command. Those for administrators are always checked.
+    /// Notes that a server has allowed a request with this command. Commands for administrators are never
+    /// confirmed, so the servers always check them.
     pub(crate) fn confirm(&self, command: &Command) {
         if let Some(confirmed) = self.confirmed.get(command.id().index()) {
             confirmed.set(!command.is_for_administrators());

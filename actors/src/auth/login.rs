@@ -22,10 +22,10 @@ pub(super) const TOPIC_KINDS: [TopicKind; 3] =
 /// The login of one client.
 pub(crate) struct Login {
     pub(crate) user: Box<str>,
-    /// `None`: the certificate of the client names the user.
+    /// The password of the login. `None` if the certificate of the client names the user.
     pub(crate) password: Option<PasswordHash>,
     pub(crate) scope: Cell<UserScope>,
-    /// `None` before the first check.
+    /// The permissions of the user; `None` before the first check.
     pub(super) grants: RefCell<Option<Rc<Grants>>>,
     /// Set when the client uses this login.
     pub(crate) connection: Option<UserConnection>,
@@ -138,7 +138,7 @@ impl Login {
         }
     }
 
-    /// Whether the servers have not confirmed it for so long that it is revoked.
+    /// Whether the servers have not confirmed this login for so long that it is revoked.
     pub(crate) fn is_unchecked(&self) -> bool {
         !matches!(self.grants().as_deref(), Some(Grants::File(_)))
             && self.checked.get().elapsed() >= super::logins::UNCHECKED_MAX

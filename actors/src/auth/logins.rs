@@ -1,8 +1,9 @@
 //! The clients of a worker that have logged in as ACL users.
 //!
-//! `acl_file` decides about its users. For others, a login is valid if at least one server answers ACL GETUSER, and the user has
-//! the password on all servers that answer. While there are such clients, a task repeats these checks, updates their permissions
-//! and checks their subscriptions. The supervisor disconnects the clients that fail.
+//! `acl_file` decides about its users. For other users, a login is valid if at least one server answers ACL
+//! GETUSER, and the user has the password on all servers that answer. While there are such clients, a task
+//! repeats these checks, updates the permissions of the clients and checks their subscriptions. The
+//! supervisor disconnects the clients that fail a check.
 //!
 //! Bounds: one entry per client. Per [`CHECK_PERIOD`], one request per user and server, and three per subscriber.
 

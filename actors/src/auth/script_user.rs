@@ -1,8 +1,8 @@
 //! Lets a server restrict the scripts of a user.
 //!
-//! Only the server sees what a script does. So the connection for the script is logged in as a *script user*, which may do what
-//! both the client's user and the proxy's user may do. The proxy creates it with a random password, and `script_user_removal.rs`
-//! deletes it.
+//! Only the server sees what a script does. So the connection for the script is logged in as a *script user*,
+//! which may do what both the client's user and the proxy's user may do. The proxy creates the script user
+//! with a random password, and `script_user_removal.rs` deletes it.
 
 use std::time::Duration;
 
@@ -18,13 +18,15 @@ use crate::users::created_users::Purpose;
 use crate::users::rules::{UserRules, rules_of_redis_6};
 use crate::worker::Shared;
 
-/// The commands around a script. Scripts cannot call them, or gain nothing by that.
+/// Rules for the commands around a script. Scripts cannot call these commands, or gain nothing by calling
+/// them.
 const ADDED_RULES: [&[u8]; 3] = [b"+multi", b"+exec", b"+asking"];
 
 /// How long the rules of the proxy's own user are used after they were read.
 const OWN_RULES_VALID: Duration = Duration::from_secs(1);
 
-/// How often a user is created for one script. Another proxy may take it for abandoned if connections have no names.
+/// How often a user is created for one script. If connections have no names, another proxy may consider the
+/// new user abandoned.
 const CREATIONS_MAX: usize = 3;
 
 /// Why a connection is not logged in as a script user.
@@ -142,7 +144,8 @@ async fn create(
     // Each round ends the loop, or removes a rule.
     loop {
         let others = selectors.iter().skip(1);
-        // Only the error for a rule of the root names an unknown command, so the root tries those of the others first.
+        // Only the error for a rule of the root names an unknown command, so the root first tries the rules
+        // of the other selectors.
         let tried = Vec::from_iter(
             others
                 .clone()

@@ -1,4 +1,5 @@
-//! Deletes script users from the servers: the own ones that are not needed, and those of proxies that have stopped.
+//! Deletes script users from the servers: those of this proxy that are not needed, and those of proxies that
+//! have stopped.
 //!
 //! Bounds: one new connection per server and [`SEARCH_PERIOD`], and one per [`PERIOD`] if there is something to delete.
 
@@ -29,7 +30,7 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 
 const SERVER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A hanging server delays the end of the process by this time.
+/// The time limit for deleting users at the end of the process. A hanging server delays the end by this time.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Enough for CLIENT LIST with 100,000 connections.
@@ -47,7 +48,8 @@ pub async fn run(shared: Arc<Shared>, topology: Addr<TopologyActor>, log: Logger
     let mut last_search = Instant::now();
     loop {
         sleep(PERIOD).await;
-        // A server that refuses the deletion would collect a user after each pause.
+        // Users are kept on a server that refuses deletions, because it would otherwise collect another user
+        // after each pause.
         let mut due = shared.users.created.take_unused(|purpose, idle| {
             (idle < IDLE_MAX || refusing.contains(&purpose.server))
                 && is_acl_user(settings, &purpose.user)
@@ -76,7 +78,7 @@ pub async fn run(shared: Arc<Shared>, topology: Addr<TopologyActor>, log: Logger
     }
 }
 
-/// Deletes the own users after the last request. Other proxies delete what remains.
+/// Deletes the script users of this proxy after the last request. Other proxies delete the users that remain.
 pub async fn finish(shared: &Arc<Shared>) {
     let _ =
         timeout(STOP_TIMEOUT, remove(shared, shared.users.created.take_unused(|_, _| false))).await;

@@ -1,13 +1,13 @@
 //! The parameters of CONFIG GET and CONFIG SET that contain passwords.
 //!
-//! `requirepass` is the password of the proxy: no server may receive it, and no client that of a server. The
-//! other passwords are those of the servers. Pure.
+//! `requirepass` is the password of the proxy. No server may receive it, and no client may receive the
+//! `requirepass` of a server. The other passwords belong to the servers. Pure.
 
 use command::{Args, glob_matches};
 
 const PASSWORD: &[u8] = b"requirepass";
 
-/// With these, a client could connect to the servers directly.
+/// The passwords of the servers, with which a client could connect to the servers directly.
 const SERVER_SECRETS: [&[u8]; 4] =
     [b"masterauth", b"primaryauth", b"tls-key-file-pass", b"tls-client-key-file-pass"];
 

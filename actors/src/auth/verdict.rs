@@ -7,7 +7,8 @@
 //! | EXEC                         | those of its requests                     |
 //! | others                       | the first one that answers                |
 //!
-//! Both only see the arguments. Requests that can do more than they show need a [`UserScope`].
+//! The rules and ACL DRYRUN both only see the arguments. Requests that can do more than their arguments show
+//! need a [`UserScope`].
 //!
 //! Bounds: the deadlines of all requests on shared connections.
 
@@ -61,7 +62,7 @@ pub(crate) struct Denial {
 /// The check of one request.
 pub(crate) struct DryRun {
     request: Bytes,
-    /// Users of Valkey can be restricted to some databases.
+    /// The database of the request. Users of Valkey can be restricted to some databases.
     pub(crate) database: u16,
     /// The servers that must allow the request. If empty, the server of the login is asked first.
     servers: Vec<BackendAddr>,
@@ -151,7 +152,7 @@ impl DryRun {
         Self { request, database, servers, command: shown(name), scope }
     }
 
-    /// Lets a server of a transaction check its requests without keys.
+    /// Lets one server of a transaction check the requests of the transaction that have no keys.
     pub(crate) fn join(checks: &mut [Self]) {
         let Some(server) = checks.iter().find_map(|check| check.servers.first().cloned()) else {
             return;
@@ -197,7 +198,7 @@ impl DryRun {
     }
 }
 
-/// Asks the server of the login, and also the others if that one is slow or cannot decide.
+/// Asks the server of the login, and also the other servers if it is slow or cannot decide.
 async fn ask_any(servers: &Servers, login: &Login, request: &Bytes) -> Option<Bytes> {
     let mut running = JoinSet::new();
     let ask = |addr: BackendAddr| {

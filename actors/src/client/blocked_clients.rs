@@ -20,7 +20,7 @@ pub(crate) enum Unblock {
 }
 
 impl Unblock {
-    /// The word for the server.
+    /// The argument of CLIENT UNBLOCK for the server.
     pub(crate) const fn word(self) -> &'static [u8] {
         match self {
             Self::Timeout => b"TIMEOUT",
@@ -88,7 +88,8 @@ impl Blocked {
         }
     }
 
-    /// Waits until another client unblocks this one. Returns at once if that has happened.
+    /// Waits until another client unblocks this one. Returns at once if the client has already been
+    /// unblocked.
     pub(crate) async fn unblocked(&mut self) -> Unblock {
         if !self.unblocked.is_terminated() {
             self.how = (&mut self.unblocked).await.ok();

@@ -18,9 +18,10 @@ use tokio::sync::oneshot;
 /// The proxy that receives the clients.
 #[derive(Clone, Debug)]
 pub struct ClientReceiver {
-    /// Closed when the remaining clients stay. BOUND: `proxy_max_clients`.
+    /// The channel for the clients. It is closed when the remaining clients stay in this process. BOUND:
+    /// `proxy_max_clients`.
     pub clients: UnboundedSender<HandedClient>,
-    /// False for an older version.
+    /// Whether the receiver takes clients with subscriptions. False for an older version.
     pub accepts_subscribers: bool,
 }
 
@@ -42,9 +43,10 @@ pub struct HandedClient {
 /// A client with subscriptions. The old process still writes to its socket: see `subscribers/client_topics/switch.rs`.
 #[derive(Debug)]
 pub struct HandedSubscriber {
-    /// What it has subscribed to.
+    /// What the client has subscribed to.
     pub subscriptions: HandedSubscriptions,
-    /// Ready when the old process has written its last message. Closed if it keeps or disconnects the client.
+    /// Ready when the old process has written its last message. Closed if the old process keeps or
+    /// disconnects the client.
     pub released: oneshot::Receiver<()>,
 }
 
@@ -59,11 +61,12 @@ pub struct HandedSubscriptions {
     pub(crate) has_slot_markers: bool,
     /// The node of a Redis Cluster from which the client receives the messages of all nodes.
     pub(crate) source: Option<String>,
-    /// The clients of one worker have the same source.
+    /// The index of the worker in the old process. The clients of one worker have the same source.
     pub(crate) worker: usize,
 }
 
-/// Where the new process publishes the message after which it delivers those of a server.
+/// The channel on which the new process publishes a marker. After the marker, the new process delivers the
+/// messages of this server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Marker {
     pub(crate) server: String,
@@ -89,7 +92,8 @@ pub struct HandedState {
     pub(crate) user: String,
     pub(crate) database: u16,
     pub(crate) is_resp3: bool,
-    /// As the user of the proxy. False for ACL users, so that an older version does not give them all permissions.
+    /// Whether the client is authenticated as the user of the proxy. False for ACL users, so that an older
+    /// version does not give them all permissions.
     pub(crate) is_authenticated: bool,
     /// Set if `user` is an ACL user.
     #[serde(default)]
@@ -97,7 +101,7 @@ pub struct HandedState {
     pub(crate) replies: HandedReplies,
     #[serde(default)]
     pub(crate) writes: HandedWrites,
-    /// Whether its last pipeline may have written. The unread requests belong to it.
+    /// Whether the last pipeline of the client may have written. The unread requests belong to this pipeline.
     #[serde(default)]
     pub(crate) has_pipeline_written: bool,
 }
@@ -115,7 +119,7 @@ impl HandedState {
 pub(crate) enum HandedReplies {
     All,
     None,
-    /// Not that to its next request.
+    /// All replies except the one to the next request.
     SkipNext,
 }
 
@@ -123,9 +127,9 @@ pub(crate) enum HandedReplies {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum HandedWrites {
     Confirmed,
-    /// Also for an older version, which does not tell.
+    /// Some writes may be unconfirmed. Also used for an older version, which does not send this field.
     #[default]
     Unconfirmed,
-    /// A primary has failed since an unconfirmed one.
+    /// A primary has failed since an unconfirmed write.
     MayBeLost,
 }

@@ -7,7 +7,7 @@ use crate::worker::memory_rank::{Holder, MemoryRank};
 use crate::worker::{BufferGauge, Worker};
 
 impl ClientRecord {
-    /// Reports that the client holds so many bytes now.
+    /// Reports that the client now holds `held` bytes.
     pub(crate) fn report_memory(&self, held: usize, worker: &Worker) {
         let gauge = &worker.shared.buffered;
         let reported = self.held_bytes.replace(held);

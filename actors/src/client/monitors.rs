@@ -3,7 +3,7 @@
 //! Every session checks one counter per request. While it is not zero, the session sends a line for each of
 //! its requests to the monitoring clients, which may belong to other workers.
 //!
-//! Bounds: [`WAITING_LINES_MAX`] lines per monitoring client. One that falls behind is closed.
+//! Bounds: [`WAITING_LINES_MAX`] lines per monitoring client. A client that falls further behind is closed.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -41,7 +41,7 @@ pub(crate) enum LineReceiver {
 struct Monitor {
     id: u64,
     receiver: LineReceiver,
-    /// The lines that its session has not handled yet.
+    /// The number of lines that the session of the client has not handled yet.
     waiting: Arc<AtomicUsize>,
 }
 
@@ -94,7 +94,7 @@ impl Monitors {
             command.is_some_and(|command| command.runs_script() || command.name() == "exec");
         for monitor in self.list().iter() {
             let waiting = monitor.waiting.fetch_add(1, Ordering::Relaxed);
-            // The first line that is too much closes the client.
+            // The first line above the limit is sent empty, which closes the client.
             let line = if waiting < WAITING_LINES_MAX { line.clone() } else { Bytes::new() };
             let line = MonitorLine { line, waiting: Arc::clone(&monitor.waiting) };
             match &monitor.receiver {

@@ -43,15 +43,15 @@ pub(crate) enum ClientType {
 /// Selects clients. An empty filter selects all.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClientFilter {
-    /// The client has one of these ids; empty: any.
+    /// The client has one of these ids. An empty list selects all ids.
     pub(crate) ids: Vec<u64>,
     /// The address of the client.
     pub(crate) peer: Option<String>,
-    /// The address to which it has connected.
+    /// The address to which the client has connected.
     pub(crate) local: Option<String>,
-    /// The user that it has authenticated as.
+    /// The user as which the client has authenticated.
     pub(crate) user: Option<String>,
-    /// Whether it is a subscriber, a normal client, or of a type that the proxy does not have.
+    /// The type of the client: normal, subscriber or replica.
     pub(crate) client_type: Option<ClientType>,
     /// Selects clients that connected at this time or before, in milliseconds of the worker's
     /// clock.
@@ -122,23 +122,24 @@ pub(crate) struct ClientRecord {
     pub(crate) user: RefCell<Box<str>>,
     /// Set for an ACL user: see `logins.rs`.
     pub(crate) login: RefCell<Option<Rc<Login>>>,
-    /// Whether its login as an ACL user is no longer valid.
+    /// Whether the login of the client as an ACL user is no longer valid.
     pub(crate) is_revoked: Cell<bool>,
     pub(crate) database: Cell<u16>,
     pub(crate) protocol: Cell<Protocol>,
     pub(crate) last_command: Cell<Option<CommandId>>,
-    /// The mark of [`PrimaryLosses`] at its first write that no WAIT has confirmed.
+    /// The mark of [`PrimaryLosses`] at the client's first write that no WAIT has confirmed.
     pub(crate) unconfirmed_since: Cell<Option<NonZeroU64>>,
     pub(crate) topics: Cell<TopicCounts>,
     /// Whether the client receives the requests of all clients.
     pub(crate) is_monitor: Cell<bool>,
     /// Set if the client has enabled tracking.
     pub(crate) tracking: Cell<Option<TrackingId>>,
-    /// The client that receives the messages about changed keys; 0: this one, -1: there are none.
+    /// The id of the client that receives the messages about changed keys. 0 means this client, and -1 that
+    /// tracking is off.
     pub(crate) redirected_to: Cell<i64>,
-    /// The client to which it has redirected the messages has disconnected.
+    /// Whether the client that receives the redirected messages has disconnected.
     pub(crate) is_redirect_broken: Cell<bool>,
-    /// Since when the client has not been authenticated; `None` if it is.
+    /// Since when the client has not been authenticated; `None` while it is authenticated.
     pub(crate) unauthenticated_since_ms: Cell<Option<u64>>,
     /// When the client last sent bytes.
     pub(crate) read_ms: Cell<u64>,
@@ -146,29 +147,29 @@ pub(crate) struct ClientRecord {
     pub(crate) is_partial: Cell<bool>,
     /// The number of requests without a reply.
     pub(crate) in_flight: Cell<usize>,
-    /// The number of requests in its open transaction.
+    /// The number of requests in the open transaction; `None` outside a transaction.
     pub(crate) queued: Cell<Option<usize>>,
-    /// Whether it reads the replication stream of a server.
+    /// Whether the client reads the replication stream of a server.
     pub(crate) is_replica: Cell<bool>,
-    /// The bytes of these requests, and of those that wait for room.
+    /// The bytes of the requests in flight, and of the requests that wait for room.
     pub(crate) request_bytes: Cell<usize>,
     /// When the last reply arrived, or the first request after a pause.
     pub(crate) progress_ms: Cell<u64>,
     /// Whether a command runs alone. It has time limits of its own.
     pub(crate) runs_alone: Cell<bool>,
-    /// Whether that is a blocking command which has got its connection to a server.
+    /// Whether the command that runs alone is a blocking command that has got its connection to a server.
     pub(crate) is_blocked: Cell<bool>,
     /// The bytes of replies that wait for the client to read.
     pub(crate) unsent_bytes: Cell<usize>,
-    /// The bytes of its requests and replies in the proxy, as last reported to the buffer gauge.
+    /// The bytes of the client's requests and replies in the proxy, as last reported to the buffer gauge.
     pub(crate) held_bytes: Cell<usize>,
-    /// The rank that was reported with them.
+    /// The rank that was reported together with `held_bytes`.
     pub(crate) memory_rank: Cell<Option<MemoryRank>>,
     /// When bytes were last written to the client, or began to wait.
     pub(crate) write_ms: Cell<u64>,
     /// When the last reply was written to a client that is being closed.
     pub(crate) lingering_ms: Cell<Option<u64>>,
-    /// Whether others may send messages to its session at any time.
+    /// Whether others may send messages to the session of this client at any time.
     pub(crate) is_addressed: Cell<bool>,
     /// Whether the supervisor has requested the session to close the client.
     pub(crate) is_closing: Cell<bool>,
@@ -231,13 +232,13 @@ impl ClientRecord {
         }
     }
 
-    /// Its login as an ACL user.
+    /// The login of the client, if it is an ACL user.
     #[inline]
     pub(crate) fn login(&self) -> Option<Rc<Login>> {
         self.login.borrow().clone()
     }
 
-    /// Whether it may do everything.
+    /// Whether the client is authenticated as the user of the proxy, which may do everything.
     pub(crate) fn is_proxy_user(&self) -> bool {
         self.unauthenticated_since_ms.get().is_none() && self.login.borrow().is_none()
     }
@@ -319,7 +320,8 @@ impl ClientRecord {
         is_over(self.read_ms.get(), config.session_recv_timeout).then_some(CloseReason::Idle)
     }
 
-    /// Whether a request is still without a reply, so long after the last bytes of the client. It has no other replies to read.
+    /// Whether a request is still without a reply `time_ms` after the last bytes of the client, while the
+    /// client has no other replies to read.
     pub(crate) fn has_waited(&self, time_ms: u64, now_ms: u64) -> bool {
         self.in_flight.get() > 0
             && self.unsent_bytes.get() == 0

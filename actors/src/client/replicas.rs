@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 struct Replica {
     client: u64,
     ip: IpAddr,
-    /// The port on which it accepts clients; 0 if it has not sent it.
+    /// The port on which the replica accepts clients; 0 if it has not sent its port.
     port: u16,
     /// Whether the replica has received the snapshot.
     is_online: bool,
@@ -31,7 +31,7 @@ impl Replicas {
         self.list().push(Replica { client, ip, port: 0, is_online: false });
     }
 
-    /// The client has received the snapshot.
+    /// Notes that the client has received the snapshot.
     pub(crate) fn set_online(&self, client: u64, port: u16) {
         for replica in self.list().iter_mut().filter(|replica| replica.client == client) {
             replica.is_online = true;

@@ -21,9 +21,10 @@
 //! behind the first request are counted by [`ReplyWindow::retained_bytes`], which the session
 //! compares with its output limit.
 //!
-//! Invariants: S-1 replies leave in the order of entry. S-2 every request that enters leaves exactly
-//! once. S-3 `request_bytes` and `maybe_large` are the sums over the entries. S-4 after a piece of a
-//! reply has left, only the rest of that reply follows.
+//! Invariants: S-1 replies leave the window of a session in the order in which their requests have entered.
+//! S-2 every request that enters the window of a session leaves it exactly once. S-3 `request_bytes` and
+//! `maybe_large` of a window are the sums over its entries. S-4 after a piece of a reply has left the window,
+//! only the rest of that reply follows.
 
 mod batches;
 mod compressed;
@@ -76,7 +77,7 @@ pub(crate) enum LocalReply {
 pub struct WindowLimits {
     /// Requests without a reply. At the limit the session stops reading.
     pub requests_max: usize,
-    /// Their bytes. A single request may be larger if no other is in flight.
+    /// The bytes of the requests without a reply. A single request may be larger if no other is in flight.
     pub bytes_max: usize,
 }
 
@@ -105,7 +106,7 @@ pub(crate) struct ReplyWindow {
     recorder: SlowRecorder,
     /// Expands values, if they may be compressed.
     codec: Option<Rc<ValueCodec>>,
-    /// The size of the largest reply with such values since the last `take_largest_expanded`.
+    /// The size of the largest expanded reply since the last `take_largest_expanded`.
     largest_expanded: usize,
 }
 

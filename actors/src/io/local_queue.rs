@@ -3,8 +3,9 @@
 //! The mailbox of an actix actor accepts messages from all threads, which needs two allocations and several atomic
 //! operations per message. Requests never leave their thread, so they need neither.
 //!
-//! The receiver takes all messages in an `ActorFuture`, which runs after the messages of its mailbox were handled. So a
-//! message in the mailbox can overtake earlier ones in the queue. If that would be wrong, its handler takes those first.
+//! The receiver takes all messages in an `ActorFuture`, which runs after the messages of its mailbox were
+//! handled. So a message in the mailbox can overtake earlier ones in the queue. Where that would be wrong,
+//! the handler of the message first takes the messages in the queue.
 //!
 //! Bounds: each message has requests, which hold credit of their sessions.
 

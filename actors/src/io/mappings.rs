@@ -13,16 +13,18 @@ use memmap2::{MmapMut, MmapOptions};
 
 use super::WAITING_COPY_BYTES_MAX;
 
-/// A quarter of Linux's default `vm.max_map_count`. The allocator and new threads need mappings, too.
+/// The most mappings: a quarter of Linux's default `vm.max_map_count`. The allocator and new threads need
+/// mappings, too.
 const MAPPINGS_MAX: usize = 16 * 1024;
 
-/// Larger replies already have an allocation of their own, and a copy would double their memory for a moment.
+/// The largest reply that is copied. Larger replies already have an allocation of their own, and a copy would
+/// double their memory for a moment.
 const COPY_BYTES_MAX: usize = 1024 * 1024;
 
 /// The mappings of all workers.
 #[derive(Debug, Default)]
 pub(crate) struct Mappings {
-    /// Each mapping has a clone.
+    /// Counts the mappings: each mapping holds a clone.
     open: Arc<()>,
 }
 
@@ -38,7 +40,8 @@ impl AsRef<[u8]> for Mapping {
 }
 
 impl Mappings {
-    /// A copy in a new mapping. `None` if its size does not justify one, or if there are too many.
+    /// A copy of `bytes` in a new mapping. `None` if their size does not justify a mapping, or if there are
+    /// too many mappings.
     pub(crate) fn copy(&self, bytes: &[u8]) -> Option<Bytes> {
         if !(WAITING_COPY_BYTES_MAX + 1..=COPY_BYTES_MAX).contains(&bytes.len())
             || Arc::strong_count(&self.open) > MAPPINGS_MAX

@@ -44,7 +44,8 @@ const EXPECTED_BYTES_MAX: usize = 1024 * 1024;
 /// another server.
 const SPARE_TAILS_MAX: usize = 32;
 
-/// Beyond those, buffers up to [`COPY_BYTES_MAX`] are kept up to this number.
+/// Beyond [`SPARE_TAILS_MAX`], only buffers of up to [`COPY_BYTES_MAX`] are kept, until the pool has this
+/// many.
 const SMALL_TAILS_MAX: usize = 256;
 
 /// Bytes in the order in which they will be written.
@@ -160,8 +161,8 @@ impl OutBuffer {
         *self = Self::default();
     }
 
-    /// Writes until all bytes are written or the socket is full. Returns the number of bytes that this
-    /// call has written, and `Pending` if bytes remain. Then it has registered the waker.
+    /// Writes until all bytes are written or the socket is full. Returns the number of bytes that this call
+    /// has written, and `Pending` if bytes remain. With `Pending`, the waker is registered.
     ///
     /// # Errors
     /// Errors of the socket; `WriteZero` if it accepts no bytes.
@@ -276,7 +277,8 @@ impl OutBuffer {
         }
     }
 
-    /// Allocates the memory for so many copied bytes at once if they would outgrow spare memory. Each growth copies the tail.
+    /// Allocates the memory for `bytes` copied bytes at once if they would outgrow spare memory, because each
+    /// growth copies the tail.
     pub(crate) fn expect(&mut self, bytes: usize) {
         if self.tail.capacity() == 0 && bytes > TAIL_CAPACITY_KEPT / 2 {
             self.tail = Vec::with_capacity(bytes.min(EXPECTED_BYTES_MAX));

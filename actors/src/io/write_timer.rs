@@ -27,7 +27,8 @@ pub(crate) struct DelayId(usize);
 struct Delays {
     /// The number of the first entry.
     first: usize,
-    /// In the order of their ends; `None` if it was cancelled. A task runs while there are entries.
+    /// The end and the task of each delay, in the order of the ends; `None` for a cancelled delay. A task
+    /// runs while there are entries.
     entries: VecDeque<Option<(Instant, Waker)>>,
 }
 
@@ -48,7 +49,9 @@ impl WriteTimer {
     }
 
     pub(crate) fn cancel(&self, id: DelayId) {
-        self.0.borrow_mut().entry(id).map(Option::take);
+        if let Some(entry) = self.0.borrow_mut().entry(id) {
+            *entry = None;
+        }
     }
 }
 

@@ -4,8 +4,8 @@
 //! connection ─► header of a load balancer ─► TLS ─► online, and below the limit of clients? ─► worker
 //! ```
 //!
-//! Bounds: both handshakes together have `session_auth_timeout`. Above [`HANDSHAKES_MAX`], a new one replaces the oldest, so
-//! connections that stay silent cannot lock clients out.
+//! Bounds: both handshakes together have `session_auth_timeout`. Above [`HANDSHAKES_MAX`], a new handshake
+//! replaces the oldest, so connections that stay silent cannot lock clients out.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -61,7 +61,7 @@ pub(super) struct Admitted {
     pub(super) peer: SocketAddr,
     /// `None` for a Unix socket.
     pub(super) local: Option<SocketAddr>,
-    /// The user that its certificate names.
+    /// The user that the certificate of the client names.
     pub(super) user: Option<String>,
 }
 
@@ -72,7 +72,7 @@ pub(super) struct Admission {
     workers: Vec<Addr<SupervisorActor>>,
     tls: Option<TlsServer>,
     load_balancers: Networks,
-    /// By the id of their clients.
+    /// The running handshakes, by the id of their clients.
     handshakes: RefCell<BTreeMap<u64, AbortHandle>>,
     handshake_ended: Notify,
     descriptor_refusals: RefCell<LogLimit>,
@@ -88,10 +88,13 @@ impl Admission {
         log: Logger,
     ) -> Self {
         let config = &shared.settings.config;
+        let tls = if config.tls_listen.is_empty() {
+            None
+        } else {
+            Tls::installed().server(config.tls_auth_clients)
+        };
         Self {
-            tls: (!config.tls_listen.is_empty())
-                .then(|| Tls::installed().server(config.tls_auth_clients))
-                .flatten(),
+            tls,
             load_balancers: config.load_balancers(),
             handshakes: RefCell::default(),
             handshake_ended: Notify::new(),
@@ -154,7 +157,7 @@ impl Admission {
         let limit = Some(config.session_auth_timeout)
             .filter(|limit| !limit.is_zero())
             .unwrap_or(HANDSHAKE_TIMEOUT);
-        let shaken = async {
+        let handshakes = async {
             let mut io = TcpStream::from_std(io)?;
             if is_balanced {
                 peer = proxy_header::read(&mut io).await?.unwrap_or(peer);
@@ -180,7 +183,7 @@ impl Admission {
                 config::duration_text(limit)
             )))
         };
-        match timeout(limit, shaken).await.unwrap_or_else(late) {
+        match timeout(limit, handshakes).await.unwrap_or_else(late) {
             // Health checks only connect.
             Err(error) if error.kind() != io::ErrorKind::NotConnected => {
                 self.note_failure(peer, &error);
@@ -232,8 +235,12 @@ impl Admission {
     /// Lets a worker close a client that waits for a slow server. Returns false if there is none.
     #[expect(clippy::disallowed_methods, reason = "BOUND: one message per offered place")]
     fn claim_place(&self) -> bool {
-        let worker = self.shared.places.claim().and_then(|index| self.workers.get(index));
-        worker.inspect(|worker| worker.do_send(FreePlace)).is_some()
+        let Some(worker) = self.shared.places.claim().and_then(|index| self.workers.get(index))
+        else {
+            return false;
+        };
+        worker.do_send(FreePlace);
+        true
     }
 
     fn lack_of_descriptors(&self, descriptor: RawFd) -> Option<&'static str> {

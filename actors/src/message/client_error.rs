@@ -1,8 +1,8 @@
 //! The errors that clients receive from the actors.
 //!
-//! The texts have the format of Redis: a known prefix, then a sentence. They never contain the address
-//! of another machine. They say whether the request may have been executed, because clients decide by
-//! it whether they retry. (`command::Rejection` has the errors about invalid requests.)
+//! The texts have the format of Redis: a known prefix, then a sentence. They never contain the address of
+//! another machine. They say whether the request may have been executed, because clients need this to decide
+//! whether they retry. (`command::Rejection` has the errors about invalid requests.)
 
 use std::fmt;
 
@@ -160,8 +160,8 @@ impl RequestFailure {
         )
     }
 
-    /// The failure that an encoded reply consists of, in the dialect of Redis. Commands that send several requests only
-    /// have this form of it.
+    /// The failure that an encoded reply consists of, in the dialect of Redis. Commands that send several
+    /// requests only have their failure as an encoded reply.
     pub(crate) fn of_reply(reply: &[u8]) -> Option<Self> {
         let error = str::from_utf8(reply.strip_prefix(b"-")?).ok()?.strip_suffix("\r\n")?;
         let error = error.strip_prefix(text::EXEC_REFUSED).unwrap_or(error);
@@ -407,7 +407,7 @@ pub(crate) mod text {
          authenticate the client and select the RESP protocol version at the same time";
     pub(crate) const EXEC_ABORT: &str =
         "EXECABORT Transaction discarded because of previous errors.";
-    /// Redis has another error for EXEC where other commands have the one that follows this text.
+    /// The prefix with which Redis refuses EXEC. The error that other commands would get follows it.
     pub(crate) const EXEC_REFUSED: &str = "EXECABORT Transaction discarded because of: ";
     pub(crate) const AFTER_MULTI: &str = "ERR the request was not executed: it follows MULTI, \
          which is not allowed";

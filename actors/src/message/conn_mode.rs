@@ -11,8 +11,8 @@ use super::expected_reply::ReplyClass;
 /// Identifies a client that has enabled tracking, within its worker.
 pub(crate) type TrackingId = NonZeroU32;
 
-/// The state that all requests of a connection share. Clients share a connection if they have
-/// selected the same.
+/// The state that all requests of a connection share. Clients share a connection if they have selected the
+/// same mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnMode {
     /// The selected database.

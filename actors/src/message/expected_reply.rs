@@ -11,9 +11,9 @@
 //! | `Large`  | for large values       | likewise                                                |
 //! | `Bulk`   | for deep pipelines     | likewise                                                |
 //!
-//! INVARIANT X-1: all requests in flight of a session have the same class. Otherwise a later request
-//! could overtake an earlier one. `session::reply_sizes` changes the class only when no request is in
-//! flight.
+//! INVARIANT X-1: all requests in flight of a session have the same reply class, and so use the same
+//! connection to a server. Otherwise a later request could overtake an earlier one. `session::reply_sizes`
+//! changes the class only when no request is in flight.
 
 use std::cell::Cell;
 

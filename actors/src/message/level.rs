@@ -29,12 +29,12 @@ impl<T: Copy + Ord> Level<T> {
         self.state().value
     }
 
-    /// Has no effect if it is higher already.
+    /// Raises the value. Has no effect if the value is already higher.
     pub(crate) fn raise(&self, value: T) {
         self.change(|state| state.value = state.value.max(value));
     }
 
-    /// Ends all waits, because it will not rise any more.
+    /// Ends all waits, because the value will not rise any more.
     pub(crate) fn finish(&self) {
         self.change(|state| state.is_final = true);
     }
@@ -47,7 +47,8 @@ impl<T: Copy + Ord> Level<T> {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Waits until it is at least so high. False if it has finished below.
+    /// Waits until the value has reached `at_least`. Returns false if the level has finished below this
+    /// value.
     pub(crate) fn reached(&self, at_least: T) -> impl Future<Output = bool> {
         poll_fn(move |cx| {
             let mut state = self.state();

@@ -188,7 +188,7 @@ enum Port {
 pub(crate) struct SentRead(Weak<Port>);
 
 impl SentRead {
-    /// Whether its connection still has it.
+    /// Whether the backend connection still has the read.
     pub(crate) fn is_in_flight(&self) -> bool {
         self.0.strong_count() > 0
     }
@@ -260,8 +260,8 @@ impl ReplyTo {
         }
     }
 
-    /// Whether the client has waited for a request since this time, and has then closed its connection. That also gives up all
-    /// its later requests.
+    /// Whether the client has waited for a request since `since_ms`, and has then closed its connection. If
+    /// so, all later requests of the client also count as given up.
     pub(crate) fn has_given_up(&self, since_ms: u64) -> bool {
         let Port::Queue(queue) = &*self.0 else { return false };
         let has_given_up = queue.left_ms.load(Ordering::Relaxed) >= since_ms + GIVE_UP_MS_MIN;
@@ -271,12 +271,12 @@ impl ReplyTo {
         has_given_up
     }
 
-    /// Whether the client watches keys, or waits for the EXEC that ends this.
+    /// Whether the client watches keys, or waits for the EXEC that ends the watch.
     pub(crate) fn is_watching(&self) -> bool {
         matches!(&*self.0, Port::Queue(queue) if queue.is_watching.load(Ordering::Relaxed))
     }
 
-    /// Distinguishes senders, as long as a clone of this exists.
+    /// A number that distinguishes senders, as long as a clone of this address exists.
     pub(crate) fn id(&self) -> usize {
         Arc::as_ptr(&self.0).addr()
     }
@@ -311,17 +311,19 @@ impl ReplyReceiver {
         }
     }
 
-    /// The client has closed its connection, or its sending side. `read_ms`: when its last bytes were read.
+    /// Notes that the client has closed its connection, or its sending side. `read_ms` is the time at which
+    /// its last bytes were read.
     pub(crate) fn note_left(&self, read_ms: u64, now_ms: u64) {
         if let Some(queue) = self.queue()
             && now_ms >= read_ms + GIVE_UP_MS_MIN
         {
-            // Only the first sight of the end tells its time.
+            // Only the first call has the time at which the input has ended.
             let _ = queue.left_ms.compare_exchange(0, now_ms, Ordering::Relaxed, Ordering::Relaxed);
         }
     }
 
-    /// The proxy closes the client, which may repeat its requests. So those that are still held are not sent.
+    /// Gives up the requests that are still held, because the proxy closes the client. They are not sent,
+    /// because the client may repeat them.
     pub(crate) fn give_up(&self) {
         if let Some(queue) = self.queue() {
             queue.left_ms.store(u64::MAX, Ordering::Relaxed);

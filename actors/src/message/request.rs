@@ -68,26 +68,26 @@ pub struct ForwardRequest {
     pub ticket: Ticket,
     /// The part of a split request; 0 for a whole one.
     pub part: u16,
-    /// Whether its bytes are in `parts` of the batch instead of `data`.
+    /// Whether the bytes of the request are in `parts` of the batch instead of `data`.
     pub is_in_parts: bool,
-    /// Whether only this backend may answer it, because the client has named it.
+    /// Whether only this backend may answer the request, because the client has named the backend.
     pub is_for_backend: bool,
-    /// Whether it runs a script or a function.
+    /// Whether the request runs a script or a function.
     pub is_script: bool,
-    /// Whether its bytes are a whole transaction.
+    /// Whether the bytes of the request are a whole transaction.
     pub is_unit: bool,
-    /// The number of further replies, if its bytes contain several requests. Their sender receives all
-    /// replies as one, unless they are a unit.
+    /// The number of further replies, if the bytes contain several requests. The sender receives all replies
+    /// as one, unless the requests are a unit.
     pub more_replies: u16,
-    /// How often nodes of a cluster have redirected it.
+    /// How often nodes of a cluster have redirected the request.
     pub redirections: u8,
     /// Whether a primary was lost with this read in flight. It is not repeated a second time.
     pub is_repeated: bool,
-    /// The expected size of its reply.
+    /// The expected size of the reply.
     pub reply: ExpectedReply,
-    /// The slot of its (first) key.
+    /// The slot of the first key.
     pub slot: SlotId,
-    /// The offset of its first byte.
+    /// The offset of the first byte of the request.
     pub start: u32,
     /// The length in bytes.
     pub len: u32,
@@ -133,7 +133,7 @@ impl ForwardRequest {
         }
     }
 
-    /// The position of its bytes.
+    /// The position of the request in the bytes of its batch.
     fn range(&self) -> Range<usize> {
         self.start as usize..self.start as usize + self.len as usize
     }

@@ -1,5 +1,5 @@
-//! The keys of requests that run later or for long. Those keep their keys instead of their slots, because
-//! placement rules can change meanwhile (INVARIANT R-5).
+//! The keys of requests that run later or for a long time. Such requests keep their keys instead of their
+//! slots, because placement rules can change meanwhile (INVARIANT R-5).
 
 /// The keys of a request or a transaction.
 #[derive(Clone, Debug, Default)]
@@ -25,7 +25,8 @@ impl RequestKeys {
         self.destinations.extend(destination.map(|(database, key)| (database, key.into())));
     }
 
-    /// The keys that MOVE and COPY write in the first `count` databases. While their slot migrates, they have to move, too.
+    /// The keys that MOVE and COPY write in the first `count` databases. While their slot migrates, these
+    /// keys have to move, too.
     pub(crate) fn destinations(&self, count: usize) -> impl Iterator<Item = (u16, &[u8])> {
         self.destinations.iter().filter_map(move |(database, key)| {
             let database = u16::try_from(*database).ok()?;
@@ -33,7 +34,7 @@ impl RequestKeys {
         })
     }
 
-    /// Each key with its database, for a client that has selected this one.
+    /// Each key with its database, for a client that has selected the database `own`.
     pub(crate) fn with_databases(&self, own: u16) -> impl Iterator<Item = (u16, &[u8])> {
         self.names.iter().enumerate().map(move |(index, key)| {
             let changes = self.databases.partition_point(|(first, _)| *first <= index);

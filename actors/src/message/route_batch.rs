@@ -26,21 +26,21 @@ pub(crate) struct RouteBatch {
 pub(crate) struct RouteRequest {
     /// Identifies the request in its session.
     pub(crate) ticket: Ticket,
-    /// The offset of its first byte in the data of the batch.
+    /// The offset of the first byte of the request in the data of the batch.
     pub(crate) start: u32,
     /// The length in bytes.
     pub(crate) len: u32,
-    /// The slot of its keys, or of the first key if they are in several slots.
+    /// The slot of the keys, or of the first key if they are in several slots.
     pub(crate) slot: SlotId,
-    /// Whether a replica may serve it.
+    /// Whether a replica may serve the request.
     pub(crate) access: Access,
-    /// Whether it runs a script or a function.
+    /// Whether the request runs a script or a function.
     pub(crate) is_script: bool,
-    /// Whether its bytes are a whole transaction.
+    /// Whether the bytes of the request are a whole transaction.
     pub(crate) is_unit: bool,
     /// The number of requests of this transaction before EXEC.
     pub(crate) more_replies: u16,
-    /// The expected size of its reply.
+    /// The expected size of the reply.
     pub(crate) reply: ExpectedReply,
     /// The keys, if they are in several slots.
     pub(crate) fan_out: Option<Box<FanOutRequest>>,

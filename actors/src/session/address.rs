@@ -19,7 +19,7 @@ pub(crate) struct SessionAddr {
 }
 
 impl SessionAddr {
-    /// Starts a session with this function.
+    /// Starts the actor of `session` with the function `start`.
     pub(crate) fn new(
         session: SessionActor,
         start: fn(SessionActor) -> Addr<SessionActor>,

@@ -1,7 +1,8 @@
 //! The input of a client that writes a whole pipeline before it reads a reply.
 //!
-//! The session takes no requests while replies wait, and such a client reads none until it has written all requests. So when it has
-//! read nothing for [`PATIENCE`], its input is kept here, and later read like the socket. TCP still slows down a client that reads.
+//! The session takes no requests while replies wait, and such a client reads no replies until it has written
+//! all requests. So when the client has read nothing for [`PATIENCE`], its input is kept here, and later read
+//! like the socket. TCP still slows down a client that reads.
 //!
 //! Bounds: the bytes count for `session_output_bytes_max` and `proxy_max_offheap_size`.
 
@@ -30,10 +31,10 @@ const READS_PER_TURN: usize = 8;
 pub(super) struct Backlog(Option<Box<KeptInput>>);
 
 struct KeptInput {
-    /// None of them is empty.
+    /// The kept bytes, in order. No chunk is empty.
     chunks: VecDeque<BytesMut>,
     bytes: usize,
-    /// The last progress of the client, and the end of the patience after it.
+    /// The time of the last progress of the client. `patience` ends [`PATIENCE`] after that time.
     progress_ms: u64,
     patience: Pin<Box<Sleep>>,
 }
@@ -44,7 +45,7 @@ impl Backlog {
         self.0.as_ref().map_or(0, |kept| kept.bytes)
     }
 
-    /// Its content, in order.
+    /// The kept input, in order.
     pub(super) fn chunks(&self) -> impl Iterator<Item = &[u8]> {
         self.0.iter().flat_map(|kept| &kept.chunks).map(|chunk| &chunk[..])
     }
@@ -109,12 +110,12 @@ pub(super) fn fill(session: &mut SessionActor, cx: &mut Context<'_>) -> Result<(
     session.input.watch = InputWatch::default();
     for _ in 0..READS_PER_TURN {
         let has_room = kept.chunks.back().is_some_and(|last| last.len() < last.capacity());
-        let mut chunk = has_room
-            .then(|| kept.chunks.pop_back())
-            .flatten()
-            .unwrap_or_else(|| BytesMut::with_capacity(CHUNK_BYTES));
+        let unfilled = if has_room { kept.chunks.pop_back() } else { None };
+        let mut chunk = unfilled.unwrap_or_else(|| BytesMut::with_capacity(CHUNK_BYTES));
         let read = poll_read_buf(Pin::new(&mut session.io), cx, &mut chunk);
-        kept.chunks.extend((!chunk.is_empty()).then_some(chunk));
+        if !chunk.is_empty() {
+            kept.chunks.push_back(chunk);
+        }
         match read {
             // The socket reports the end of the input again after the last request.
             Poll::Pending | Poll::Ready(Ok(0)) => return Ok(()),

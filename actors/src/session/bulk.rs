@@ -8,13 +8,15 @@
 //!    └───── exceeds it with requests that are not sent yet ──────────────┘
 //! ```
 //!
-//! A *burst* lasts until the window is empty again. The connection only changes between bursts, so the requests keep their order
-//! (X-1). A session with large requests uses the connection for large replies instead. After a large value, a server reads as much at
+//! A *burst* lasts until the window is empty again. The connection only changes between bursts, so the
+//! requests keep their order (X-1). A session with large requests uses the connection for large replies
+//! instead of the bulk connection. The reason is that after a large value, a server reads as many bytes at
 //! once from that connection, which would be thousands of small requests.
 //!
-//! Bounds: a changing session stops reading for at most [`PATIENCE`], and then finishes its burst on the shared connection. With unread
-//! requests, a shutdown would cut its pipeline, and it would not notice that its client has given up (R-8). Only a session that has
-//! filled its whole window waits for all replies, because it has unread requests anyway.
+//! Bounds: a changing session stops reading for at most [`PATIENCE`], and then finishes its burst on the
+//! shared connection. While a session has unread requests, a shutdown would cut its pipeline, and the session
+//! would not notice that its client has given up (R-8). Only a session that has filled its whole window waits
+//! for all replies, because it has unread requests anyway.
 
 use std::pin::Pin;
 use std::task::Context;
@@ -28,7 +30,8 @@ use crate::client::window::{ReplyWindow, WindowLimits};
 use crate::message::expected_reply::ReplyClass;
 use crate::worker::Settings;
 
-/// The window on the shared connection. With small values, a server reads as many requests of one client at once.
+/// The window on the shared connection. With small values, a server reads this many requests of one client at
+/// once.
 const SHARED_LIMITS: WindowLimits = WindowLimits { requests_max: 256, bytes_max: 256 * 1024 };
 
 /// The limits of a session that waits for all its replies. An empty window always has room.
@@ -40,16 +43,17 @@ const SHALLOW_BURSTS_MAX: u8 = 8;
 /// From this size on, a server enlarges its buffer for a value.
 const LARGE_VALUE_BYTES: usize = 32 * 1024;
 
-/// Enough for the replies to a shared window of ordinary commands, also from another zone.
+/// How long a changing session stops reading. This is enough for the replies to a shared window of ordinary
+/// commands, also from another zone.
 const PATIENCE: Duration = Duration::from_millis(4);
 
 /// The state of a session that has exceeded the window of the shared connection.
 pub(super) struct Bulk {
-    /// The class of its next burst.
+    /// The class of the next burst.
     class: ReplyClass,
-    /// Whether its current burst uses the shared connection.
+    /// Whether the current burst still uses the shared connection.
     is_changing: bool,
-    /// Set while it waits for the end of that burst.
+    /// Set while the session waits for the end of its burst on the shared connection.
     patience: Option<Pin<Box<Sleep>>>,
     /// The bursts that have begun since the last deep one.
     shallow_bursts: u8,
@@ -64,7 +68,8 @@ pub(super) fn shared_limits(settings: &Settings) -> WindowLimits {
     }
 }
 
-/// Called after requests have entered the window, before their batch is sent.
+/// Decides whether the session needs the bulk connection. Called after requests have entered the window,
+/// before their batch is sent.
 #[inline(always)]
 pub(super) fn classify(session: &mut SessionActor, batch: &mut Batch) {
     if session.bulk.is_some() || !session.window.has_room() {
@@ -97,7 +102,8 @@ fn class_of(window: &ReplyWindow) -> ReplyClass {
     if has_large_requests { ReplyClass::Large } else { ReplyClass::Bulk }
 }
 
-/// Changes the connection at once if all requests in the window are still in this batch. Otherwise their replies come first.
+/// Changes the connection at once if all requests in the window are still in this batch. Otherwise the
+/// session first waits for their replies.
 fn begin_change(session: &mut SessionActor, batch: &mut Batch, class: ReplyClass) {
     let mut bulk = Bulk { class, is_changing: true, patience: None, shallow_bursts: 0 };
     let mut limits = session.worker.settings.window_limits();

@@ -57,15 +57,15 @@ pub(super) struct ClientState {
     pub(super) record: Rc<ClientRecord>,
     pub(super) transaction: Transaction,
     pub(super) watched: WatchedKeys,
-    /// Its subscriptions, from the first one on.
+    /// The subscriptions of the client. `None` before the first one.
     topics: Option<Rc<RefCell<ClientTopics>>>,
-    /// Receives its replies and messages.
+    /// Receives the replies and messages for the client.
     pub(super) replies: ReplyReceiver,
-    /// Its last blocking command.
+    /// Interrupts the last blocking command of the client.
     pub(super) blocking: Option<Rc<Interruption>>,
     /// Set by SYNC: see `replica_link.rs`.
     pub(super) new_link: Option<NewLink>,
-    /// For dialects without transactions.
+    /// The state after a refused MULTI, for dialects without transactions.
     pub(super) refused: RefusedTransaction,
     /// Until this time, reads go to primaries: the client watches or caches keys, or has written on its
     /// own connection. 0 for all other clients.
@@ -76,7 +76,7 @@ pub(super) struct ClientState {
     /// The verdict for the current request.
     pub(super) verdict: Option<Box<Verdict>>,
     reply_mode: ReplyMode,
-    /// CLIENT CACHING concerns the next request.
+    /// Whether CLIENT CACHING concerns the next request.
     pub(super) is_marked: bool,
 }
 
@@ -231,8 +231,8 @@ impl ClientState {
         true
     }
 
-    /// Logs a new client in as the user that its certificate names, or else as the user `default` of `acl_file` if that has no
-    /// password. Returns false if the user has too many connections.
+    /// Logs a new client in as the user that its certificate names, or else as the user `default` of
+    /// `acl_file` if `default` has no password. Returns false if the user has too many connections.
     pub(super) fn log_in_without_password(
         &mut self,
         certified: Option<&str>,
@@ -241,7 +241,7 @@ impl ClientState {
     ) -> bool {
         let checked = |user, password| {
             let login = Login::new(user, password, &self.record);
-            // The servers check their user with its first request.
+            // A user of the servers is checked by the servers with its first request.
             let is_valid = login.check_with_file(worker).map_or_else(
                 || is_server_user(&worker.settings, user),
                 |status| status == LoginStatus::Valid,
@@ -258,21 +258,21 @@ impl ClientState {
         login.is_none_or(|login| self.log_in(login, true, worker, logins))
     }
 
-    /// Set if the scripts of the client must not run as the user of the proxy.
+    /// The user for the scripts of the client, if they must not run as the user of the proxy.
     pub(super) fn script_user(&self) -> Option<ScriptUser> {
         let login =
             self.record.login().filter(|login| login.scope.get() != UserScope::Everything)?;
         Some(ScriptUser { name: login.user.clone(), grants: login.grants() })
     }
 
-    /// Called after a command that has run alone.
+    /// Decides how long the reads of the client go to primaries. Called after a command that has run alone.
     pub(super) fn update_primary_reads(&mut self, settings: &Settings, now_ms: u64) {
         let config = &settings.config;
         let is_watching = !matches!(*self.watched.borrow(), Watched::Nothing);
         self.replies.set_watching(is_watching);
         self.primary_reads_until_ms = if is_watching || self.record.tracking.get().is_some() {
-            // A stale value of a watched key would cause a lost update. One of a tracked key would stay in
-            // the cache of the client.
+            // A stale value of a watched key would cause a lost update. A stale value of a tracked key would
+            // stay in the cache of the client.
             u64::MAX
         } else if config.replica_reads == ReplicaReads::OwnWrites {
             let lag_ms = u64::try_from(config.replica_lag_max.as_millis()).unwrap_or(u64::MAX);

@@ -26,7 +26,8 @@ pub(super) fn interrupt(session: &SessionActor, cause: Cause) -> bool {
     false
 }
 
-/// Closes the client after it has received what a server has taken for it. Returns false if it must be closed now.
+/// Closes the client after it has received what a server has taken for it, so that no popped element is lost.
+/// Returns false if the client must be closed now.
 pub(super) fn close_later(session: &mut SessionActor, reason: CloseReason) -> bool {
     let is_running = interrupt(session, Cause::Close);
     let record = &session.client.record;
@@ -56,14 +57,15 @@ pub(super) fn close_later(session: &mut SessionActor, reason: CloseReason) -> bo
 /// Closes a client because a new one needs its place.
 pub(super) fn give_place(session: &mut SessionActor, ctx: &mut Context<SessionActor>) {
     let record = &session.client.record;
-    // Its command may have reached a server since the supervisor has looked.
+    // The blocking command of the client may have reached a server since the supervisor has looked.
     if record.is_blocked.get()
         && !record.has_left.get()
         && close_later(session, CloseReason::Displaced)
     {
         return;
     }
-    // INVARIANT R-8 decides about the requests of a client that has left. A client without replies repeats none.
+    // INVARIANT R-8 decides about the requests of a client that has left. A client that has turned its
+    // replies off repeats no request.
     if !session.client.record.has_left.get() && !session.window.is_muted() {
         session.client.replies.give_up();
     }

@@ -68,8 +68,9 @@ pub(super) enum OnDisconnect {
     /// The command continues to its end.
     #[default]
     Finish,
-    /// The command is cancelled: its future is dropped. That also happens if the client only closes its sending direction, so this is
-    /// for commands that may wait without a limit, or that register the client somewhere.
+    /// The command is cancelled: its future is dropped. This also happens if the client only closes its
+    /// sending direction, so `Cancel` is for commands that may wait without a limit, or that register the
+    /// client somewhere.
     Cancel,
 }
 
@@ -187,7 +188,7 @@ impl Call<'_> {
             .for_client(self.client.replies.reply_to())
     }
 
-    /// Replies later, with the encoded reply of a function.
+    /// Replies later, with the encoded reply that the future `reply` returns.
     fn defer(
         &mut self,
         on_disconnect: OnDisconnect,
@@ -217,8 +218,8 @@ impl Call<'_> {
         }));
     }
 
-    /// Reports the keys that the command reads to a client that caches keys. The server cannot, because the
-    /// command runs on another connection.
+    /// Reports the keys that the command reads to a client that caches keys. The server cannot report them,
+    /// because the command runs on another connection.
     fn report_untracked(&mut self, keys: &[Box<[u8]>]) {
         if self.client.record.tracking.get().is_some() {
             self.effects.untracked_keys = keys.to_vec();

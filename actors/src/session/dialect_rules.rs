@@ -1,20 +1,20 @@
 //! How commands that concern the connection behave in each dialect.
 //!
 //! The error texts of the dialects are in `client_error::text`, the commands that they refuse in
-//! `command::Dialect`. docs/reference/dialects.md describes all of it in one table.
+//! `command::Dialect`. docs/reference/dialects.md describes all differences in one table.
 
 use command::Dialect;
 
 /// What PING does with an argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PingArgument {
-    /// Returns it; more than one is an error.
+    /// Returns the argument; more than one is an error.
     Message,
     /// Sends the PING to the backend with this address.
     Backend,
     /// Returns an error.
     Refused,
-    /// Ignores it, and any others.
+    /// Ignores all arguments.
     Ignored,
 }
 

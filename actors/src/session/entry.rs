@@ -43,7 +43,7 @@ use units::UnitPlan;
 
 macro_rules! stages {
     ($($stage:ty),+ $(,)?) => {
-        /// Returns false if the request has to wait.
+        /// Lets a request pass all stages in their order. Returns false if the request has to wait.
         #[inline]
         fn pass_stages(session: &mut SessionActor, request: &mut Request<'_>) -> bool {
             $(match <$stage>::run(session, request) {
@@ -63,7 +63,7 @@ macro_rules! stages {
 }
 
 stages! {
-    // A request that waits passes these again.
+    // A request that waits passes the following stages again.
     planning::FinalPlan,
     permissions::ScriptRestriction,
     holding::ClientPause,
@@ -93,8 +93,9 @@ stages! {
 
 /// A step that every request passes.
 trait Stage {
-    /// Whether [`Self::run`] would do nothing that the fast path does not do, for each request with one key whose command
-    /// is only forwarded. Such requests must not change the result.
+    /// Whether the fast path may skip this stage. It may if [`Self::run`] would do nothing that the fast path
+    /// does not do, for each request with one key whose command is only forwarded. Such requests must not
+    /// change the result of this function.
     fn may_skip(session: &SessionActor) -> bool;
 
     fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome;
@@ -104,7 +105,8 @@ trait Stage {
 enum Outcome {
     /// The next stage gets the request.
     Continue,
-    /// The request stays in the input, and begins again later. Only before it has entered the window.
+    /// The request stays in the input, and begins again later. Only allowed before the request has entered
+    /// the window.
     Wait,
     /// The request is answered, queued or sent.
     Answered,
@@ -121,19 +123,19 @@ struct Request<'r> {
     commands: &'r Arc<CommandTable>,
     /// The data of the batch.
     data: &'r [u8],
-    /// Its position in `data`.
+    /// The position of the client's request in `data`.
     frame: Range<usize>,
-    /// That of the request for the server, usually the same.
+    /// The position of the request for the server in `data`. Usually equal to `frame`.
     sent: Range<usize>,
     args: Args<'r>,
     planned: Planned<'r>,
-    /// Why it would fail with several servers.
+    /// Why the request would fail with several servers.
     unready: Option<Reason>,
     /// Whether the request becomes part of a transaction.
     is_queued: bool,
-    /// Set if it is sent to a shared connection as a transaction.
+    /// Set if the request is an EXEC whose transaction is sent to a shared connection.
     unit: Option<UnitPlan>,
-    /// Its place in the window, which it takes in [`execution::WindowEntry`].
+    /// The place of the request in the window, which it takes in [`execution::WindowEntry`].
     ticket: Ticket,
     tag: Tag,
     batch: &'r mut Batch,

@@ -9,9 +9,10 @@
 //! | is a pop, or a write whose primary was lost     | error                       | closed         |
 //! | is another write with an unknown outcome        | error                       | error          |
 //!
-//! INVARIANT V-6: libraries then resend their whole pipeline. So a client gets the error instead if another request of its
-//! [`Pipeline`](super::pipeline::Pipeline) may have written, or still may. A client that watches keys is never closed, because it
-//! would repeat its transaction without WATCH.
+//! INVARIANT V-6: a client gets LOADING or is closed only if no other request of its
+//! [`Pipeline`](super::pipeline::Pipeline) may have written, or still may write. Otherwise it gets the error,
+//! because libraries would resend their whole pipeline and repeat these writes. A client that watches keys is
+//! never closed, because it would repeat its transaction without WATCH.
 //!
 //! The dialects of other proxies always have their errors.
 
@@ -56,9 +57,9 @@ enum Kind {
     Read,
     Pop,
     Write,
-    /// It must not be sent again: a write whose other parts may have been executed, or WAIT, which on a new connection
-    /// would confirm nothing. Also a scan, whose cursor would skip elements on another server, and a request whose reply the
-    /// client does not read.
+    /// The request must not be sent again: a write whose other parts may have been executed, or WAIT, which
+    /// on a new connection would confirm nothing. Also a scan, whose cursor would skip elements on another
+    /// server, and a request whose reply the client does not read.
     Final,
 }
 
@@ -104,8 +105,8 @@ fn answer_of_restart(failure: RequestFailure, kind: Kind) -> Answer {
     }
 }
 
-/// Settles the requests that have failed since the session last ran. It decides about them together, so that a pipeline of
-/// which nothing was sent counts as one that has not written.
+/// Settles the requests that have failed since the session last ran. They are decided together, so that a
+/// pipeline of which nothing was sent counts as one that has not written.
 #[cold]
 pub(super) fn settle_all(
     session: &mut SessionActor,
@@ -184,7 +185,7 @@ pub(super) fn check_error(
     error
 }
 
-/// A write that was not executed may be resent with its pipeline.
+/// Stops counting a write that was not executed, because it may safely be resent with its pipeline.
 fn note_failure(session: &mut SessionActor, ticket: Ticket, failure: RequestFailure) {
     if failure.is_unexecuted() && Kind::of_request(session, ticket).is_write() {
         session.pipeline.remove_write();
@@ -202,7 +203,7 @@ fn answer(session: &SessionActor, ticket: Ticket, failure: RequestFailure) -> An
     }
 }
 
-/// INVARIANT V-6.
+/// Whether the client may get this answer without repeating a write of its pipeline (INVARIANT V-6).
 fn is_allowed(
     session: &SessionActor,
     ticket: Ticket,
@@ -218,7 +219,8 @@ fn is_allowed(
     }
 }
 
-/// Closes the client after the replies to the requests before this one. It takes no further ones.
+/// Closes the client after the replies to the requests before `ticket`. The session takes no further
+/// requests.
 fn close_at(session: &mut SessionActor, ticket: Ticket) {
     session.window.mute_from(ticket);
     session.drain(CloseReason::ServerLost);

@@ -10,7 +10,7 @@
 //! received its last message from this process (`subscribers/client_topics/switch.rs`).
 //!
 //! A client stays while its state is on a connection to a server or in this process: in a transaction, with
-//! watched keys, tracking or MONITOR. The process disconnects it when it ends.
+//! watched keys, tracking or MONITOR. Such a client is disconnected when this process ends.
 //!
 //! The keys of a TLS connection cannot leave the process. Such a client is closed when all its requests are answered, and connects
 //! to the new process.
@@ -100,7 +100,7 @@ pub(super) fn advance(
         session.successor = Some(successor);
         return Ok(());
     }
-    // An ACL user with a long pipeline always waits for a check. The new process repeats it.
+    // An ACL user with a long pipeline always waits for a check. The new process repeats the check.
     let is_checking = session.phase == Phase::Holding && session.cancellable.is_none();
     if (session.phase == Phase::Open || is_checking) && may_hand_over(session, &successor.receiver)
     {
@@ -172,7 +172,8 @@ fn handed(session: &SessionActor) -> Result<HandedClient, CloseReason> {
     Ok(HandedClient { socket, state, unread, subscriber: None })
 }
 
-/// Sends a subscriber, and releases it after its last message. If that fails, the client continues here.
+/// Sends a subscriber to the successor, and releases it after its last message. If the switch fails, the
+/// client continues in this process.
 fn advance_subscriber(
     session: &mut SessionActor,
     successor: &mut Successor,
@@ -191,7 +192,7 @@ fn advance_subscriber(
                     "session" => session.client.record.id, "reason" => reason);
                 successor.receiver.accepts_subscribers = false;
                 session.phase = Phase::Open;
-                // For the requests that have waited.
+                // Wakes the session for the requests that have waited.
                 cx.waker().wake_by_ref();
                 return Ok(());
             }
@@ -259,8 +260,8 @@ fn is_bound(session: &SessionActor) -> bool {
 }
 
 impl SessionActor {
-    /// Restores a client that another process has handed over. For a subscriber, the result returns whether the
-    /// session may start.
+    /// Restores a client that another process has handed over. For a subscriber, it returns a future that
+    /// tells whether the session may start.
     pub(crate) fn restore(
         &mut self,
         Arrival { state, unread, subscriber }: Arrival,
@@ -272,7 +273,7 @@ impl SessionActor {
             self.client.set_authenticated(false, now_ms);
             self.client.log_in_without_password(None, &self.worker, &self.links.logins);
         }
-        // ORDER: before the login, whose checks include the subscriptions.
+        // ORDER: the subscriptions are restored before the login, whose checks include them.
         let arrived = subscriber.map(|subscriber| {
             let topics = Rc::clone(self.client.topics(&self.links.subscribers));
             let servers = Servers::new(&self.worker, &self.links.router, ConnMode::own(0));

@@ -34,12 +34,12 @@ pub(super) struct Measured {
     request: Measurement,
     /// The number of keys of the request.
     keys: u32,
-    /// Of the request and the replies so far.
+    /// The cost of the request and of its replies so far.
     cost: Cost,
 }
 
 impl Measured {
-    /// Adds the share of its key to the sampler.
+    /// Adds the cost to the sampler. Each key of the request gets an equal share.
     fn finish(&self, sampler: &mut Sampler) {
         let Cost { bytes, server_us } = self.cost;
         let keys = u64::from(self.keys.max(1));
@@ -90,7 +90,8 @@ pub(super) fn count_local(
     }
 }
 
-/// Counts a request of a transaction. Its cost is only its own size, because its reply is part of that of EXEC.
+/// Counts a request of a transaction. Its cost is only its own size, because its reply is part of the reply
+/// to EXEC.
 #[cold]
 pub(super) fn count_queued(
     session: &mut SessionActor,
@@ -132,7 +133,7 @@ pub(super) fn count_key(
     if all.len() < MEASURED_MAX {
         all.push(new);
     } else if let Some(old) = all.get_mut(fastrand::usize(..2 * MEASURED_MAX)) {
-        // Otherwise, the end of a long pipeline would never be measured.
+        // Replaces a random entry, because the end of a long pipeline would otherwise never be measured.
         *old = new;
     }
 }
@@ -175,7 +176,8 @@ pub(super) fn measure(session: &mut SessionActor, replies: &[ReplySpan], stamps:
     });
 }
 
-/// Adds the cost of a request with a reply of the proxy, if it is measured. Its time is left out: it may have been blocked.
+/// Adds the cost of a request with a reply of the proxy, if the request is measured. Its time is left out,
+/// because it may have been blocked.
 #[cold]
 pub(super) fn measure_local(session: &mut SessionActor, ticket: Ticket, reply_len: usize) {
     let mut sampler = session.worker.stats.sampler.borrow_mut();

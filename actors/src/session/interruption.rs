@@ -55,7 +55,7 @@ impl Interruption {
         self.has_failover.set(true);
     }
 
-    /// Whether that was noted since the last call.
+    /// Whether [`Self::note_failover`] was called since the last call of this function.
     pub(super) fn take_failover(&self) -> bool {
         self.has_failover.take()
     }

@@ -18,7 +18,8 @@ pub(super) struct JoinedReplies {
 }
 
 impl JoinedReplies {
-    /// Whether the replies in the output, `len` bytes, still wait. The task is woken when they no longer do.
+    /// Whether the replies in the output, `len` bytes, still wait for others. The task is woken when the wait
+    /// ends.
     #[inline]
     pub(super) fn waits(
         &mut self,

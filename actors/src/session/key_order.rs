@@ -3,8 +3,9 @@
 //! A node can refuse a request and execute the next one of the same pipeline. If they have a key in common, the first one cannot
 //! be sent again, and fails (`backend_conn/refused.rs`). This module avoids such errors. There are two cases:
 //!
-//! * The first request has several keys of a migrating slot, and the node has only some of them (TRYAGAIN). It refuses later
-//!   requests with the same keys, too, but not all others. So those wait if they have one of these keys.
+//! * The first request has several keys of a migrating slot, and the node has only some of them (TRYAGAIN).
+//!   The node also refuses later requests with the same keys, but not all other requests. So the other
+//!   requests wait if they have one of these keys.
 //! * The node begins to serve the slot between the two requests. With `cluster_strict_order`, a request waits for every earlier
 //!   one with one of its keys.
 //!
@@ -47,7 +48,8 @@ impl KeysInFlight {
     }
 }
 
-/// Whether a request must wait for the replies to all earlier ones. If not, it counts as sent.
+/// Whether a request must wait for the replies to all earlier ones. A request that need not wait is recorded
+/// as sent.
 #[inline(never)]
 pub(super) fn must_wait(
     session: &mut SessionActor,

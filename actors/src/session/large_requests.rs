@@ -8,8 +8,8 @@
 //!   fill a read.
 //! * The buffer of a request with many arguments doubles whenever it is full.
 //!
-//! Pure. Bounds: the memory that is reserved for a request is at most [`RESERVED_BYTES_MAX`], unless the client has sent as
-//! many bytes of it, or a request of half its size before.
+//! Pure. Bounds: the memory that is reserved for a request is at most [`RESERVED_BYTES_MAX`], unless the
+//! client has already sent that many bytes of the request, or an earlier request of half its size.
 
 use bytes::{Bytes, BytesMut};
 use memchr::memmem;
@@ -35,7 +35,7 @@ const RESERVED_BYTES_MAX: usize = 1024 * 1024;
 #[derive(Debug, Default)]
 pub(super) struct LargeRequests {
     has_short_reads: bool,
-    /// The size of the last one.
+    /// The size of the last large request.
     last_bytes: u32,
 }
 
@@ -85,8 +85,9 @@ impl LargeRequests {
     }
 }
 
-/// Takes the bytes of a read. If they end within a large request and the chunk has room for its rest, its beginning is
-/// returned separately, with this room and the number of missing bytes.
+/// Takes the bytes of a read. If they end within a large request and the chunk has room for the rest of this
+/// request, the beginning of the request is returned separately, with that room and the number of missing
+/// bytes.
 #[inline]
 pub(super) fn take_read(
     arena: &mut ReadArena,
@@ -127,7 +128,8 @@ fn large_incomplete(data: &[u8], limits: RequestLimits) -> Option<(usize, usize)
     }
 }
 
-/// Whether no request seems to begin near the end of `data`. If a value contains these bytes, it is copied.
+/// Whether no request seems to begin near the end of `data`. A value that looks like the beginning of a
+/// request only causes a copy.
 fn may_end_in_large(data: &[u8]) -> bool {
     data.last_chunk::<LARGE_REQUEST_BYTES>()
         .is_some_and(|end| memmem::find(end, b"\r\n*").is_none())

@@ -3,15 +3,16 @@
 //! The proxy cannot see where a pipeline ends. It sees *pieces*: all requests since the client last had nothing unanswered or
 //! unread. A transaction is one request.
 //!
-//! redis-py sends a pipeline in several pieces, and the proxy may answer one before the next arrives. It only begins another piece
-//! before or after a long one. So two pieces belong together if one of them is long, unless they are [`PAUSE_MS`] apart. A piece
-//! with a transaction stands alone, because libraries send the whole pipeline within it.
+//! redis-py sends a pipeline in several pieces, and the proxy may answer one before the next arrives.
+//! redis-py only begins another piece before or after a long one. So two pieces belong together if one of
+//! them is long, unless they are [`PAUSE_MS`] apart. A piece with a transaction stands alone, because
+//! libraries send the whole pipeline within the transaction.
 
 use command::{Command, Effect};
 
 use super::SessionActor;
 
-/// Of two pieces of redis-py, one has at least 6000 bytes.
+/// A piece of this size is long. Of two consecutive pieces of redis-py, one has at least 6000 bytes.
 const LONG_PIECE_BYTES: usize = 4096;
 
 const PAUSE_MS: u64 = 100;
@@ -21,10 +22,10 @@ const PAUSE_MS: u64 = 100;
 pub(super) struct Pipeline {
     /// The size of the current piece.
     bytes: usize,
-    /// Its requests that may have written, or still may.
+    /// The requests of the current piece that may have written, or still may write.
     writes: u32,
     has_transaction: bool,
-    /// The writes of the earlier pieces. They count if the current piece belongs to those.
+    /// The writes of the earlier pieces. They count if the current piece belongs to the same pipeline.
     earlier_writes: u32,
     follows_long_piece: bool,
     /// Until when the pipeline of a request that got LOADING may continue.
@@ -32,7 +33,7 @@ pub(super) struct Pipeline {
 }
 
 impl Pipeline {
-    /// Its requests that may have written, or still may.
+    /// The number of requests in the pipeline that may have written, or still may write.
     #[inline]
     pub(super) fn writes(&self) -> u32 {
         let continues_earlier =
@@ -45,7 +46,7 @@ impl Pipeline {
         self.writes = self.writes.saturating_add(count);
     }
 
-    /// One of its writes was not executed.
+    /// Stops counting a write that was not executed.
     pub(super) fn remove_write(&mut self) {
         self.writes = self.writes.saturating_sub(1);
     }
@@ -54,7 +55,7 @@ impl Pipeline {
         self.has_transaction = true;
     }
 
-    /// One of its requests has got LOADING, so the client will resend all of them.
+    /// Notes that a request has got LOADING, so the client will resend the whole pipeline.
     pub(super) fn note_refusal(&mut self, now_ms: u64) {
         self.refused_until_ms = now_ms + PAUSE_MS;
     }
@@ -65,7 +66,8 @@ impl Pipeline {
     }
 }
 
-/// Whether a second execution of a request could be noticed. That includes PUBLISH, EXEC and unknown commands.
+/// Whether a second execution of a request could be noticed. This is also true for PUBLISH, EXEC and unknown
+/// commands.
 pub(super) fn may_write(command: Option<&Command>) -> bool {
     command.is_none_or(|command| {
         command.name() == "exec" || (!command.is_readonly() && command.effect() != Effect::Read)

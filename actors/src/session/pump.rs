@@ -231,7 +231,8 @@ impl SessionActor {
         Ok(())
     }
 
-    /// Whether this client is heavy, and the worker has light ones. It then reads only once per turn, and little (INVARIANT Z-1).
+    /// Whether this client is heavy, and the worker has light clients. The session then reads only once per
+    /// turn, and only a few bytes (INVARIANT Z-1).
     #[inline]
     fn must_make_way(&self) -> bool {
         (self.bulk.is_some() || self.input.missing > UNDIVIDED_BYTES_MAX)
@@ -327,8 +328,8 @@ impl SessionActor {
             }
             let mut buffer = arena.begin(&self.input.partial).limit(bytes_max);
             let read = backlog.poll_read(io, cx, &mut buffer);
-            let is_some = matches!(read, Poll::Ready(Ok(count)) if count > 0);
-            let data = is_some.then(|| take_read(&mut arena, &self.input.framer));
+            let has_read = matches!(read, Poll::Ready(Ok(count)) if count > 0);
+            let data = has_read.then(|| take_read(&mut arena, &self.input.framer));
             if data.is_none() {
                 arena.discard();
             }

@@ -42,7 +42,7 @@ impl Pushes {
         self.0.as_ref().map_or(0, |messages| messages.bytes)
     }
 
-    /// Holds the messages back until the reply to the current command, or no longer.
+    /// Sets whether the messages are held back until the reply to the current command.
     pub(super) fn hold(&mut self, is_held: bool) {
         if is_held || self.0.is_some() {
             self.0.get_or_insert_default().is_held = is_held;
@@ -65,7 +65,7 @@ impl Pushes {
         let is_null = !is_resp3 && keys == b"_\r\n";
         let keys = if is_null { b"$-1\r\n" } else { keys };
         let message = [start, keys].concat();
-        // Every server reports FLUSHALL.
+        // Every server reports FLUSHALL, so a message that equals the last one is dropped.
         let last = self.0.as_ref().and_then(|messages| messages.waiting.back());
         if last.is_none_or(|last| *last != message) {
             self.add(client, Bytes::from(message));
@@ -137,8 +137,8 @@ impl Pushes {
     }
 }
 
-/// The error for a request that a client may not send while it has subscriptions. With RESP2, it could not
-/// distinguish the reply from a message.
+/// The error for a request that a client may not send while it has subscriptions. With RESP2, the client
+/// could not distinguish the reply from a message.
 #[cold]
 pub(super) fn refusal_for_subscriber(planned: &Planned<'_>, protocol: Protocol) -> Option<String> {
     use PubSubCommand::{Subscribe, Unsubscribe};

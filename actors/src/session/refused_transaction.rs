@@ -6,11 +6,11 @@
 //! requests up to EXEC or DISCARD, with the replies of a Redis whose transaction has failed: EXEC gets
 //! EXECABORT, DISCARD gets OK.
 //!
-//! A client that waits for the reply to MULTI may send neither of them and return the connection to
-//! a pool. [`ABANDONED_AFTER_MS`] after MULTI, the proxy refuses the next request and closes the
-//! connection, and the pool opens a new one. It does not execute the request, because a slow network
-//! can delay the rest of a transaction as long. Requests that were sent without waiting for replies
-//! extend that time.
+//! A client that waits for the reply to MULTI may send neither EXEC nor DISCARD, and return the connection to
+//! a pool. [`ABANDONED_AFTER_MS`] after MULTI, the proxy refuses the next request and closes the connection,
+//! and the pool opens a new one. The proxy does not execute that request, because a slow network can delay
+//! the rest of a transaction just as long. Requests that were sent without waiting for replies extend that
+//! time.
 
 use command::{Command, LocalCommand, Plan, Planned, Rejection};
 
@@ -79,8 +79,8 @@ impl RefusedTransaction {
                 self.active_ms = None;
                 None
             }
-            // These change no data: requests that are refused anyway, and the commands with which
-            // pools check their connections.
+            // Requests that change no data are served: those that are refused anyway, and the commands with
+            // which pools check their connections.
             (_, Plan::Reject(_) | Plan::Local(LocalCommand::Ping | LocalCommand::Echo)) => None,
             _ => {
                 let closes = now_ms.saturating_sub(active_ms) > ABANDONED_AFTER_MS;

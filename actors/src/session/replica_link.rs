@@ -48,7 +48,8 @@ pub(super) type NewLink = Rc<Cell<Option<Box<ReplicaLink>>>>;
 /// The connection to the server whose replication stream a client reads.
 pub(crate) struct ReplicaLink {
     server: Box<dyn Stream>,
-    /// With one server: the client is disconnected before a slot gets another one.
+    /// The reservation of the only server. With it, the client is disconnected before a slot gets another
+    /// server.
     reserved: Option<ReservedServers>,
     framer: RequestFramer,
     spans: Vec<Span>,
@@ -62,8 +63,8 @@ pub(crate) struct ReplicaLink {
 }
 
 impl ReplicaLink {
-    /// Connects a replica to the only server, or to a task that merges the data of several. `request` is its
-    /// first one, encoded.
+    /// Connects a replica to the only server, or to a task that merges the data of several. `request` is the
+    /// encoded first request of the replica.
     pub(crate) async fn connect(servers: &Servers, request: &[u8]) -> Result<Self, RequestFailure> {
         let list = servers.list().await?;
         if let [only] = &list.primaries[..]
@@ -151,7 +152,7 @@ impl ReplicaLink {
     }
 }
 
-/// Returns whether there was data.
+/// Reads into `buffer`. Returns whether there was data.
 fn read(
     io: &mut (impl AsyncRead + Unpin),
     buffer: &mut BytesMut,
@@ -165,7 +166,7 @@ fn read(
     }
 }
 
-/// Returns whether data was written.
+/// Writes from `buffer`. Returns whether data was written.
 fn write(
     io: &mut (impl AsyncWrite + Unpin),
     buffer: &mut BytesMut,

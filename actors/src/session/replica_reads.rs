@@ -1,7 +1,7 @@
 //! The rules for reads on the replicas of a Redis Cluster.
 //!
-//! * A write waits for the client's earlier reads of its slot. They use other connections and may be repeated on the primary, so
-//!   they could see the write otherwise.
+//! * A write waits for the client's earlier reads of its slot. These reads use other connections and may be
+//!   repeated on the primary, so they could otherwise see the later write.
 //! * With `cluster_check_misses`, a read only uses a replica if its reply shows whether the replica has all its keys
 //!   (`backend_conn/misses.rs`).
 //!
@@ -32,7 +32,8 @@ impl ReadsInFlight {
     }
 }
 
-/// Whether a request must wait for the replies to all earlier ones. If not, it counts as sent.
+/// Whether a request must wait for the replies to all earlier ones. A request that need not wait is recorded
+/// as sent.
 #[inline(never)]
 pub(super) fn must_wait(session: &mut SessionActor, planned: &Planned<'_>) -> bool {
     let (slots, access): (SmallVec<[SlotId; 16]>, _) = match &planned.plan {
@@ -65,7 +66,8 @@ pub(super) fn must_wait_for_slots(
     session.stages.reads_in_flight.may_see_write_to(slots)
 }
 
-/// Whether a read must not use a replica. CLIENT CACHING would not be repeated with it.
+/// Whether a read must not use a replica. A read after CLIENT CACHING must not while misses are checked,
+/// because CLIENT CACHING would not be repeated with the read.
 #[inline]
 pub(super) fn needs_primary(
     session: &SessionActor,
@@ -83,12 +85,12 @@ pub(super) fn needs_primary(
 #[inline(never)]
 fn may_hide_miss(commands: &CommandTable, planned: &Planned<'_>, args: &Args<'_>) -> bool {
     match (&planned.plan, planned.command) {
-        // It is split by slot.
+        // The request is split by slot.
         (Plan::FanOut(keys), _) => keys.has_keys_in_same_slot(),
         _ if args.len() > ARGS_MAX => true,
         (_, Some(command)) if command.only_key(args.len()).is_some() => false,
         (_, Some(command)) if command.runs_script() || command.policy() == Policy::Sort => true,
-        // Its reply for missing keys has text, and both keys can be the same.
+        // The reply of LCS for missing keys has text, and both keys can be the same.
         (_, Some(command)) if command.name().eq_ignore_ascii_case("lcs") => true,
         _ => commands.request_keys(args).len() > 1,
     }

@@ -72,7 +72,8 @@ fn take(
         Reply::Local(ticket, mut reply) => {
             // The clock may be late, because the reply can come from another worker.
             session.worker.clock.refresh();
-            // ORDER: while a client whose EXEC has failed still counts as one that watches keys.
+            // ORDER: the error is checked while a client whose EXEC has failed still counts as one that
+            // watches keys.
             if reply.starts_with(b"-") {
                 reply = failures::check_error(session, ticket, reply);
             }
@@ -166,8 +167,8 @@ fn take_shared(session: &mut SessionActor, shared: SharedReply) {
     take_batch(session, &batch);
 }
 
-/// Sends the bytes of a pipe to the client if nothing has to be sent before them. The others are read into memory, so a slow
-/// client never keeps a pipe.
+/// Sends the bytes of a pipe to the client if nothing has to be sent before them. Bytes that cannot be sent
+/// now are read into memory, so a slow client never keeps a pipe.
 fn take_piped(session: &mut SessionActor, piped: PipedReply) -> Result<(), CloseReason> {
     let PipedReply { mut pipe, span, missing, stamps } = piped;
     let is_next = session.out.is_empty()

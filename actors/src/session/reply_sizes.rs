@@ -46,7 +46,7 @@ pub(super) struct ReplySizes {
     is_unknown: bool,
     /// The bytes that have arrived of an incomplete reply.
     begun: usize,
-    /// The whole size of that reply; 0 if its header does not contain it.
+    /// The whole size of the incomplete reply; 0 if its header does not contain the size.
     announced: usize,
     /// The class of the requests in flight.
     class: ReplyClass,
@@ -181,8 +181,8 @@ impl ReplySizes {
         let is_large = self.bytes >= LARGE_BYTES_MIN;
         self.smaller_batches = if is_large { 0 } else { self.smaller_batches.saturating_add(1) };
         let was_large = self.next_class == ReplyClass::Large;
-        // The limit for entering the class is lower than for staying in it, because a change of the
-        // class costs a round trip.
+        // The limit for entering the class of small replies is lower than the limit for staying in it,
+        // because a change of the class costs a round trip.
         let is_small = match self.next_class {
             ReplyClass::Small => self.bytes <= SMALL_BYTES_MAX,
             _ => self.bytes <= SMALL_BYTES_MAX / 2,

@@ -47,7 +47,8 @@ fn may_suspend(session: &SessionActor) -> bool {
         && may_leave(session)
 }
 
-/// Whether the router may still send reads of this session to primaries. It would not do that for the next session.
+/// Whether the router may still send reads of this session to primaries. The router would not do so for the
+/// next session of the client, which could then miss its own writes.
 fn may_have_recent_writes(session: &SessionActor) -> bool {
     let config = &session.worker.settings.config;
     let record = &session.client.record;

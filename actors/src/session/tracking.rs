@@ -31,7 +31,7 @@ pub(super) fn take_invalidation(session: &mut SessionActor, message: &Invalidati
     }
 }
 
-/// The client to which this one has redirected the messages has disconnected.
+/// Reports that the client to which this client has redirected its messages has disconnected.
 pub(super) fn report_broken_redirect(session: &mut SessionActor) {
     let record = &session.client.record;
     if record.tracking.get().is_some() {
@@ -60,7 +60,7 @@ pub(super) fn finish_marked(
 ) {
     let command = command.and_then(|id| session.worker.commands.get(id));
     let is_client = command.is_some_and(|command| command.name().starts_with("client|"));
-    // In a transaction, it concerns all requests until EXEC.
+    // In a transaction, CLIENT CACHING concerns all requests until EXEC.
     if is_client || session.client.transaction.is_open() {
         return;
     }

@@ -37,7 +37,7 @@ pub(super) use watched::{Watched, WatchedKeys};
 pub(super) enum QueueError {
     /// The request is invalid, or not supported.
     Rejected(Rejection),
-    /// It is not possible in a transaction of this proxy.
+    /// The request is not possible in a transaction of this proxy. Contains the error for the client.
     Text(&'static str),
 }
 
@@ -50,24 +50,25 @@ const AFTER_ALL_SERVERS: &str =
     "ERR a command that concerns all servers must be at the end of a transaction";
 const CONNECTION_STATE: &str = "ERR this command changes the connection, so it cannot be part of a \
                                 transaction; send it before MULTI";
-/// The text of Redis.
+/// The error of Redis for a command that no transaction may contain.
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 const TOO_LARGE: &str = "ERR the transaction is too large";
 
 /// A queued request that the proxy answers itself.
 pub(super) struct LocalStep {
-    /// Its position in the transaction.
+    /// The position of this step in the transaction.
     pub(super) position: usize,
     pub(super) answer: StepAnswer,
-    /// It runs before the requests for the server. All others run after them.
+    /// Whether this step runs before the requests for the server. All other steps run after them.
     pub(super) runs_first: bool,
-    /// The database that the transaction has selected before it.
+    /// The database that the transaction has selected before this step.
     pub(super) database: Option<u16>,
 }
 
 /// Who executes a queued command.
 enum Place {
-    /// The server of the transaction. With a reason if this is only possible because it is the only one.
+    /// The server of the transaction. Contains a reason if this is only possible because there is only one
+    /// server.
     Server(Option<Reason>),
     /// The proxy, for example on all servers.
     Proxy { runs_first: bool },
@@ -86,7 +87,7 @@ pub(super) enum StepAnswer {
 pub(super) struct Queue {
     /// The encoded requests for the server.
     pub(super) requests: Vec<u8>,
-    /// Their number.
+    /// The number of requests in `requests`.
     pub(super) requests_len: usize,
     /// The channels of PUBLISH, with the position of the request among those for the server.
     pub(super) published: Vec<(usize, Topic)>,
@@ -95,9 +96,9 @@ pub(super) struct Queue {
     pub(super) locals: Vec<LocalStep>,
     /// The digests of scripts.
     pub(super) scripts: Vec<Box<[u8]>>,
-    /// A request is a script or a function.
+    /// Whether a request is a script or a function.
     pub(super) runs_script: bool,
-    /// A request adds to a list or a stream.
+    /// Whether a request adds to a list or a stream.
     pub(super) feeds_queue: bool,
     /// The user as which the server has to run the requests.
     pub(super) script_user: Option<ScriptUser>,
@@ -106,26 +107,27 @@ pub(super) struct Queue {
     /// Where each request for the server ends.
     ends: Vec<usize>,
     pub(super) keys: RequestKeys,
-    /// Its keys may be on several servers.
+    /// Whether the keys may be on several servers.
     splits: bool,
     /// The slots that the keys had when they were queued, without duplicates.
     pub(super) slots: Vec<SlotId>,
     /// The databases that the transaction selects, by the position of the request for the server.
     selected: Vec<(usize, u16)>,
-    /// A command for all servers is queued, which runs after the requests for the server. So no more can follow.
+    /// Whether a command for all servers is queued. It runs after the requests for the server, so no further
+    /// such requests can follow.
     is_complete: bool,
     /// The bytes of all requests.
     bytes: usize,
     pub(super) effect: Effect,
-    /// A request is one for which the proxy has its own function.
+    /// Whether the proxy has its own function for one of the requests.
     has_local: bool,
-    /// The size of a reply depends on the stored data.
+    /// Whether the size of a reply depends on the stored data.
     reads_data: bool,
-    /// The proxy runs a CONFIG GET or CONFIG SET, although there is only one server.
+    /// Whether the proxy runs a CONFIG GET or CONFIG SET, although there is only one server.
     has_config_step: bool,
-    /// The only server gets SCRIPT FLUSH, so the proxy has to forget its scripts, too.
+    /// Whether the only server gets SCRIPT FLUSH. The proxy then has to forget its scripts, too.
     pub(super) flushes_scripts: bool,
-    /// A request was refused, so EXEC fails.
+    /// Whether a request was refused, so that EXEC fails.
     pub(super) has_error: bool,
 }
 
@@ -156,7 +158,7 @@ impl Transaction {
         self.0.as_ref().map_or(0, |queue| queue.requests_len)
     }
 
-    /// The reply to the last queued request has values that may be compressed.
+    /// Notes that the reply to the last queued request has values that may be compressed.
     pub(super) fn expand_last(&mut self, values: ReadValues) {
         if let Some(queue) = &mut self.0 {
             queue.compressed.push((queue.requests_len.saturating_sub(1), values));
@@ -178,7 +180,7 @@ impl Transaction {
         self.0.as_ref().map_or(0, |queue| queue.bytes)
     }
 
-    /// MULTI. Returns false if it is open already.
+    /// Opens a transaction, for MULTI. Returns false if one is open already.
     pub(super) fn open(&mut self) -> bool {
         let was_open = self.is_open();
         self.0.get_or_insert_default();
@@ -249,15 +251,15 @@ impl Transaction {
 /// What a transaction may contain.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct QueueLimits<'p> {
-    /// Those of the keys of the request.
+    /// Maps the keys of the request to their slots.
     pub(super) slots: KeySlots<'p>,
-    /// The transaction can run as one per server.
+    /// Whether the transaction can be split into one transaction per server.
     pub(super) splits: bool,
-    /// All slots are on one server, so the keys may be in any slots.
+    /// Whether all slots are on one server. The keys may then be in any slots.
     pub(super) has_one_server: bool,
     /// The number of databases that clients can select.
     pub(super) databases: usize,
-    /// The bytes of all requests.
+    /// The most bytes of all requests together.
     pub(super) bytes_max: usize,
 }
 
@@ -366,9 +368,9 @@ impl Queue {
             }
             // A server does not block within a transaction.
             LocalCommand::Blocking => Place::Server(None),
-            // It concerns the writes before the transaction, which have used other connections.
+            // WAIT concerns the writes before the transaction, which have used other connections.
             LocalCommand::AllServers(Wait) => Place::Proxy { runs_first: true },
-            // It pauses the server of the transaction.
+            // DEBUG SLEEP pauses the server of the transaction.
             LocalCommand::Operator(OperatorCommand::Debug) if is_sleep(args) => Place::Server(None),
             _ if is_step_of_proxy(local) => Place::Proxy { runs_first: false },
             _ if limits.has_one_server => {
@@ -395,7 +397,7 @@ impl Queue {
         starts.zip(&self.ends).filter_map(|(start, end)| self.requests.get(*start..*end))
     }
 
-    /// The shapes of the replies to them, for servers without RESP3.
+    /// The shapes of the replies to the requests for the server. Needed for servers without RESP3.
     pub(super) fn shapes(&self, worker: &Worker) -> Vec<&'static ReplyShape> {
         let shape = |request| worker.with_args(request, |args| worker.commands.reply_shape(args));
         self.each_request().map(|request| shape(request).unwrap_or(&ReplyShape::Same)).collect()

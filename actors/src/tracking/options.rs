@@ -9,12 +9,12 @@ use crate::message::client_error::text;
 /// Which keys are tracked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Selection {
-    /// All that the client reads.
+    /// All keys that the client reads.
     #[default]
     All,
-    /// OPTIN: those of requests after CLIENT CACHING YES.
+    /// OPTIN: the keys of requests after CLIENT CACHING YES.
     OptIn,
-    /// OPTOUT: all but those of requests after CLIENT CACHING NO.
+    /// OPTOUT: all keys except those of requests after CLIENT CACHING NO.
     OptOut,
 }
 
@@ -197,5 +197,5 @@ impl TrackingOptions {
     }
 }
 
-/// The error for REDIRECT.
+/// The error for a REDIRECT to a client that does not exist.
 pub(crate) const NO_SUCH_CLIENT: &str = "ERR The client ID you want redirect to does not exist";

@@ -1,6 +1,7 @@
 //! The limits and the counters of each ACL user, for all workers.
 //!
-//! Bounds: one account per user that has logged in. Above [`KEPT_MAX`], those without connections are dropped.
+//! Bounds: one account per user that has logged in. Above [`KEPT_MAX`], accounts without connections are
+//! dropped.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -11,14 +12,14 @@ use config::{Config, user_limit};
 
 const KEPT_MAX: usize = 1024;
 
-/// After a pause, a user may send the requests of this time at once.
+/// After a pause, a user may send as many requests at once as its limit allows in this time.
 const BURST_NS: u64 = 100_000_000;
 
 /// The account of each ACL user, by name: its limits and its counters.
 #[derive(Debug, Default)]
 pub struct Accounts(Mutex<BTreeMap<String, Arc<Account>>>);
 
-/// One user.
+/// The limits and the counters of one user.
 #[derive(Debug, Default)]
 pub(crate) struct Account {
     connections_max: Option<u64>,
@@ -36,13 +37,13 @@ pub(crate) struct Account {
 /// The counters of a user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UserCounts {
-    /// Its name.
+    /// The name of the user.
     pub user: String,
-    /// Its current connections.
+    /// The current connections of the user.
     pub connections: u64,
-    /// Its requests, including denied ones.
+    /// The requests of the user, including denied ones.
     pub requests: u64,
-    /// Requests that its rules have not allowed.
+    /// The requests that the rules of the user have not allowed.
     pub denied: u64,
     /// How often a client has waited because of `user_max_requests`.
     pub delays: u64,

@@ -1,8 +1,10 @@
 //! The script users that this process has created on servers (`script_user.rs`).
 //!
-//! A connection that is logged in as such a user holds a reference to it, so a user with one reference can be deleted.
+//! A connection that is logged in as such a user holds a reference to the user, so a user with only one
+//! reference is unused and can be deleted.
 //!
-//! Bounds: one per server, user and version of its rules, and one per script that was running when that one was created.
+//! Bounds: one script user per server, client user and version of its rules, and one per script that was
+//! running when this script user was created.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +20,7 @@ pub(crate) struct Purpose {
     pub(crate) server: BackendAddr,
     /// The user of the clients.
     pub(crate) user: Box<str>,
-    /// Its rules and those of the proxy's user.
+    /// The rules of the client's user, and the rules of the proxy's user.
     pub(crate) rules: [Vec<u8>; 2],
 }
 
@@ -28,9 +30,9 @@ pub(crate) struct CreatedUsers(Mutex<Users>);
 
 #[derive(Debug, Default)]
 struct Users {
-    /// Those for new scripts, with their last use.
+    /// The users for new scripts, with the time of their last use.
     current: HashMap<Purpose, (Arc<Credentials>, Instant)>,
-    /// All that may exist, by name.
+    /// All users that may exist on a server, by name.
     all: HashMap<String, (BackendAddr, Arc<Credentials>)>,
 }
 

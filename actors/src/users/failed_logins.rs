@@ -23,12 +23,12 @@ const LOG_PERIOD_MS: u64 = 10_000;
 /// The wrong passwords that the clients of one worker have sent.
 #[derive(Debug, Default)]
 pub(crate) struct FailedLogins {
-    /// Their number since the delay was last reset.
+    /// The number of wrong passwords since the delay was last reset.
     recent: Cell<u32>,
     last_ms: Cell<u64>,
     /// When the last log line was written.
     logged_ms: Cell<Option<u64>>,
-    /// Their number since the last log line.
+    /// The number of wrong passwords since the last log line.
     unlogged: Cell<u64>,
 }
 
@@ -45,7 +45,7 @@ impl FailedLogins {
         Duration::from_millis(delay_ms.min(DELAY_MS_MAX))
     }
 
-    /// The number to log now; `None` if the last log line is too recent.
+    /// The number of wrong passwords to log now; `None` if the last log line is too recent.
     pub(crate) fn take_unlogged(&self, now_ms: u64) -> Option<u64> {
         let is_early = |logged_ms| now_ms.saturating_sub(logged_ms) < LOG_PERIOD_MS;
         if self.logged_ms.get().is_some_and(is_early) {

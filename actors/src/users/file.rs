@@ -1,6 +1,7 @@
 //! The users of `acl_file`.
 //!
-//! Its user `default` replaces the user of the proxy, which may do everything. No change of the file may bring that one back.
+//! The user `default` of this file replaces the user of the proxy, which may do everything. No change of the
+//! file may bring the user of the proxy back.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ pub struct AclFile(pub(crate) UserFile);
 impl Expiring for AclFile {}
 
 impl AclFile {
-    /// Whether it has rules for clients that do not log in.
+    /// Whether the file has rules for clients that do not log in.
     #[must_use]
     pub fn has_default_user(&self) -> bool {
         self.0.get("default").is_some()
@@ -24,7 +25,7 @@ impl AclFile {
     /// Reads the file of the settings, if there is one.
     ///
     /// # Errors
-    /// It cannot be read, is invalid, or contradicts `session_auth`.
+    /// The file cannot be read, is invalid, or contradicts `session_auth`.
     pub fn watch(config: &Config) -> Result<Option<Arc<Watched<Self>>>, String> {
         let has_password = !config.session_auth.is_empty();
         let own = Some(config.session_user.clone())

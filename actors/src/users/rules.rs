@@ -33,12 +33,15 @@ impl UserRules {
         let selectors = field("selectors")?.as_array()?;
         // Only Valkey has this field.
         let has_all_databases = field("databases").is_none() || is("databases", "alldbs");
-        let scope = match is("keys", "~*") {
-            true if is("commands", "+@all") && is("channels", "&*") && has_all_databases => {
-                UserScope::Everything
-            }
-            true if selectors.is_empty() => UserScope::AllKeys,
-            _ => UserScope::Limited,
+        let has_all_keys = is("keys", "~*");
+        let has_everything =
+            has_all_keys && is("commands", "+@all") && is("channels", "&*") && has_all_databases;
+        let scope = if has_everything {
+            UserScope::Everything
+        } else if has_all_keys && selectors.is_empty() {
+            UserScope::AllKeys
+        } else {
+            UserScope::Limited
         };
         let mut rules = rules_of(pairs)?;
         for selector in selectors {

@@ -1,7 +1,8 @@
 //! Settles the replies of a batch.
 //!
-//! Most replies are small, whole and no errors, and their requests have equal tags. For a series of those, the sums, the
-//! statistics and the slow log are updated once. All others are settled one by one, with the same result.
+//! Most replies are small, whole and not errors, and their requests have equal tags. For a series of such
+//! replies, the sums, the statistics and the slow log are updated once. All other replies are settled one by
+//! one, with the same result.
 
 use bytes::Bytes;
 
@@ -12,7 +13,7 @@ use super::{Answered, HELD_BYTES_MAX, ReplyWindow};
 use crate::io::OutBuffer;
 use crate::message::reply::{Piece, ReplyBatch, ReplySpan};
 
-/// Replies to parts share a copy of about this size. It is freed with the last of them.
+/// Replies to parts share a copy of about this size. The copy is freed with the last of these replies.
 const SHARED_BYTES_MAX: usize = 8 * 1024;
 
 /// The first replies of a batch, which have been settled.

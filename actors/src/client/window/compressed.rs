@@ -49,10 +49,9 @@ pub(crate) fn take_largest_expanded(window: &mut ReplyWindow) -> usize {
 #[inline]
 pub(crate) fn waits_for_client(window: &ReplyWindow) -> bool {
     window.codec.is_some()
-        && window
-            .entries
-            .front()
-            .is_some_and(|entry| matches!(&entry.state, EntryState::Merging(it) if it.is_whole))
+        && window.entries.front().is_some_and(
+            |entry| matches!(&entry.state, EntryState::Merging(merging) if merging.is_whole),
+        )
 }
 
 /// Expands the next replies, after the client has read the earlier ones.

@@ -23,7 +23,7 @@ pub(crate) enum Settled {
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) request_bytes: u32,
-    /// The client has disabled the reply (CLIENT REPLY OFF or SKIP).
+    /// Whether the client has disabled the reply (CLIENT REPLY OFF or SKIP).
     pub(super) is_muted: bool,
     /// The bytes of the request in the recorder; 0 if the slow log does not show it.
     pub(super) recorded_bytes: u16,
@@ -48,7 +48,7 @@ pub(super) enum EntryState {
 /// Pieces of a reply that waits for an earlier one, or for its own end.
 #[derive(Debug, Default)]
 pub(super) struct Segments {
-    /// No piece may leave before the last one has arrived.
+    /// Whether the pieces must wait until the last one has arrived.
     pub(super) leaves_whole: bool,
     pub(super) pieces: Vec<Bytes>,
     pub(super) len: usize,

@@ -11,12 +11,12 @@ use crate::stats::latency::RequestClass;
 pub(crate) struct Awaited {
     /// `None` if there is no such command.
     pub(crate) command: Option<CommandId>,
-    /// The router has split it over several servers.
+    /// Whether the router has split the request over several servers.
     pub(crate) is_split: bool,
 }
 
 impl ReplyWindow {
-    /// `None` if the request has left, or its reply is switched off.
+    /// The request with this ticket. `None` if it has left the window, or its reply is switched off.
     pub(crate) fn awaited(&self, ticket: Ticket) -> Option<Awaited> {
         let entry = self.entries.get(self.position(ticket)).filter(|entry| !entry.is_muted)?;
         let is_merged = matches!(entry.state, EntryState::Merging(_));

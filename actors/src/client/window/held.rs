@@ -52,7 +52,7 @@ impl HeldReplies {
         self.bytes.get(start..start + reply.len as usize).unwrap_or_default()
     }
 
-    /// Limits the unused bytes to [`WASTE_BYTES_MIN`] or to the number of used ones. Without this, a
+    /// Limits the unused bytes to [`WASTE_BYTES_MIN`] or to the number of used bytes. Without this limit, a
     /// client that always has requests in flight would keep its peak memory.
     ///
     /// `replies` are all waiting replies. Their positions change.

@@ -26,11 +26,12 @@ use super::Tag;
 use crate::io::spare_lists::SpareLists;
 use crate::stats::slow_log::{Stamps, argv};
 
-/// Fewer released bytes are not worth moving the others.
+/// Released bytes are only discarded from this size on, because fewer are not worth moving the recorded
+/// bytes.
 const RELEASED_BYTES_MIN: usize = 16 * 1024;
 
-/// An idle client keeps a buffer up to this size, because most clients send one small request at a
-/// time, and each would need an allocation.
+/// An idle client keeps a buffer up to this size, because most clients send one small request at a time, and
+/// each request would otherwise need an allocation.
 const IDLE_BYTES_MAX: usize = 128;
 
 /// A slow request that has left the window.
@@ -46,7 +47,7 @@ pub(crate) struct RecordedRequest {
 pub(crate) struct SlowRecorder {
     /// Requests that take at least this time are slow. `u32::MAX` disables the recorder.
     threshold_us: u32,
-    /// Whether the oldest request in the window is slow. If not, none is.
+    /// Whether the oldest request in the window is slow. If it is not, no request in the window is slow.
     is_oldest_slow: bool,
     bytes: Vec<u8>,
     /// How many of `bytes` belong to requests that have left the window.
@@ -126,8 +127,8 @@ impl SlowRecorder {
 
     /// Copies the requests that were recorded since the last call.
     ///
-    /// ORDER: call it with the data of the current read, before any of these requests gets a reply
-    /// and before the next read.
+    /// ORDER: must be called with the data of the current read, before any of the recorded requests gets a
+    /// reply and before the next read.
     #[inline]
     pub(crate) fn copy_pending(&mut self, data: &[u8]) {
         let pending = std::mem::replace(&mut self.pending, 0..0);

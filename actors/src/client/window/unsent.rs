@@ -5,7 +5,8 @@ use super::entry::EntryState;
 use crate::message::reply::Ticket;
 
 impl ReplyWindow {
-    /// The newest request, if any reply or a part of one waits. `may_be_held`: a reply may also wait for replicas.
+    /// The newest request, if any reply or a part of one waits. `may_be_held` is true if a reply may also
+    /// wait for replicas.
     #[must_use]
     pub(crate) fn last_of_unsent(&self, may_be_held: bool) -> Option<Ticket> {
         let is_any = self

@@ -21,7 +21,7 @@ pub(super) struct Queue<M> {
     state: Mutex<State<M>>,
     /// When the client has closed its connection, by the clock of its worker; 0 before that, and the maximum once it has given up a request.
     pub(super) left_ms: AtomicU64,
-    /// Whether the client watches keys, or waits for the EXEC that ends this.
+    /// Whether the client watches keys, or waits for the EXEC that ends the watch.
     pub(super) is_watching: AtomicBool,
 }
 

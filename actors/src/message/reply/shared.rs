@@ -15,7 +15,8 @@ use crate::message::request::ForwardRequest;
 #[derive(Debug)]
 pub struct SharedReply {
     pub(crate) batch: ReplyBatch,
-    /// The bytes for all readers at which the reply has to wait. The first one may copy them (`io/mappings.rs`).
+    /// The bytes that are shared by all readers at which the reply has to wait. The first of these readers
+    /// may copy them (`io/mappings.rs`).
     pub(crate) waiting: Arc<OnceLock<Bytes>>,
 }
 
@@ -23,7 +24,8 @@ pub struct SharedReply {
 #[derive(Debug)]
 pub(crate) struct Reader {
     pub(crate) reply_to: ReplyTo,
-    /// Only its ticket, its part and its expected reply are its own. Its bytes are those of the read.
+    /// Only the ticket, the part and the expected reply belong to this reader. The bytes are those of the
+    /// shared read.
     pub(crate) request: ForwardRequest,
 }
 
@@ -31,7 +33,7 @@ pub(crate) struct Reader {
 #[derive(Debug)]
 pub(super) struct Readers {
     pub(super) all: Vec<Reader>,
-    /// Those that a defect of the simulation has added.
+    /// The readers that a defect of the simulation has added.
     #[cfg(feature = "sim")]
     pub(super) late: std::sync::Mutex<Vec<Reader>>,
 }
@@ -51,7 +53,8 @@ impl Readers {
         reason = "the inlined caller needs no code to drop it"
     )]
     pub(super) fn send(&self, reply: Reply) {
-        let is_large = matches!(&reply, Reply::Batch(it) if it.data.len() > WAITING_COPY_BYTES_MAX);
+        let is_large =
+            matches!(&reply, Reply::Batch(batch) if batch.data.len() > WAITING_COPY_BYTES_MAX);
         let waiting = is_large.then(Arc::default);
         self.all.iter().for_each(|reader| reader.send(&reply, waiting.as_ref()));
         #[cfg(feature = "sim")]

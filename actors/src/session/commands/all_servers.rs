@@ -5,8 +5,9 @@
 //!                              └─ FLUSHALL ─► server 2 ─► OK ─┴─► OK
 //! ```
 //!
-//! The list comes from the slot table; for commands over all keys of a Redis Cluster, from its nodes
-//! (`servers/survey.rs`). It can change meanwhile. Reads are then repeated, and writes also sent to the new servers.
+//! The list comes from the slot table. For commands over all keys of a Redis Cluster, it comes from the nodes
+//! (`servers/survey.rs`). The list can change during a command. Reads are then repeated, and writes are also
+//! sent to the new servers.
 //!
 //! Bounds: the replies of the servers together have at most `session_output_bytes_max` bytes. Each
 //! client runs one such command at a time.
@@ -179,7 +180,7 @@ async fn repeated<T>(
     }
 }
 
-/// As [`repeated`], for a read of keys. It begins with the servers that had keys a moment ago.
+/// Like [`repeated`], but for a read of keys. The first attempt uses the servers that had keys a moment ago.
 async fn repeated_on_keys<T>(
     servers: &Servers,
     read: impl AsyncFn(&ServerList) -> Result<T, Failure>,

@@ -97,7 +97,7 @@ pub(super) fn authenticate(
     Ok(true)
 }
 
-/// Whether these are the name of the proxy's own user and one of its passwords.
+/// Whether `user` is the name of the proxy's own user, and `password` one of its passwords.
 fn is_own_login(own: &Credentials, second: &Secret, user: &[u8], password: &[u8]) -> bool {
     let with_second = || Credentials { user: own.user.clone(), password: second.clone() };
     authentication::is_valid(own, user, password)

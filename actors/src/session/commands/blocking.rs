@@ -11,7 +11,8 @@
 //! | the host name leads to another server         | there                             |
 //! | a new process replaces the proxy              | there: see `session/interruption.rs` |
 //!
-//! A command whose primary is lost is never repeated, because that would hide a lost element: see `session/failures.rs`.
+//! A command whose primary is lost is never repeated, because a repetition would hide a lost element: see
+//! `session/failures.rs`.
 //!
 //! Bounds: one blocking command per client, and [`REDIRECTED_TRIES_MAX`] refusals in a row.
 
@@ -37,8 +38,8 @@ use crate::session::interruption::{Cause, Interruption};
 use crate::session::reply_writer::ReplyWriter;
 use request::Request;
 
-/// The time limit of commands on servers that cannot unblock them. They are repeated until their own time
-/// limit ends.
+/// The time limit of commands on servers that cannot unblock them. Such a command is repeated until its own
+/// time limit ends.
 const SHORT_LIMIT: Duration = Duration::from_secs(1);
 
 /// A running command.
@@ -132,7 +133,8 @@ impl Blocking {
             }
             let is_final = answer.is_by_client || !self.request.has_time();
             if self.is_refused(&answer.reply).await? {
-                // Otherwise no server may have looked at the keys yet.
+                // Apart from these two cases, no server may have looked at the keys yet, so the command is
+                // repeated.
                 if answer.is_by_client || (is_final && self.is_in_failover) {
                     return Ok(Some(self.null()));
                 }
@@ -165,7 +167,8 @@ impl Blocking {
         }
     }
 
-    /// A command that cannot be repeated keeps its client in this process.
+    /// The least cause that interrupts the command. A handover does not interrupt a command that cannot be
+    /// repeated, so its client stays in this process.
     fn least_cause(&self) -> Cause {
         if self.request.is_repeatable() { Cause::HandOver } else { Cause::Close }
     }
@@ -246,7 +249,8 @@ impl Blocking {
         Ok(Answer { reply, is_unblocked: true, is_by_client, may_be_early: true })
     }
 
-    /// Whether the server has not executed the command, and another one will. Then waits for a moment.
+    /// Whether the server has not executed the command, and another server will. In that case, this function
+    /// waits for a moment before it returns.
     async fn is_refused(&mut self, reply: &[u8]) -> Result<bool, RequestFailure> {
         self.refusals += usize::from(reply.starts_with(b"-"));
         let may_retry = self.refusals <= REDIRECTED_TRIES_MAX;

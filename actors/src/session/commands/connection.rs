@@ -9,7 +9,7 @@ use crate::session::reply_writer::ReplyWriter;
 use crate::session::tracking::end;
 use crate::stats::reject_reason::RejectReason;
 
-/// The command table allows any number of arguments, Redis allows one.
+/// PING. The command table allows any number of arguments, but Redis allows at most one.
 pub(super) fn ping(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     if call.client.record.topics.get().is_any() && reply.protocol() == Protocol::Resp2 {
         // A subscriber distinguishes the reply from its messages.

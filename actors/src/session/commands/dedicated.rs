@@ -33,7 +33,8 @@ pub(super) async fn open(
     }
 }
 
-/// Tries again after a primary has accepted no connection: during its hold, or if it has been replaced meanwhile.
+/// Tries to connect again after a primary has accepted no connection: while its requests are held, or if it
+/// has been replaced meanwhile.
 async fn open_later(
     servers: &Servers,
     keys: &RequestKeys,
@@ -85,7 +86,8 @@ pub(super) async fn reserve_each(
     Err(RequestFailure::HeldTooLong)
 }
 
-/// Moves the keys of migrating slots to their targets: every request on a shared connection does so.
+/// Moves the keys of migrating slots to their targets. It sends EXISTS for them, because every request on a
+/// shared connection moves its keys.
 pub(super) async fn move_keys(servers: &Servers, keys: &RequestKeys) -> Result<(), RequestFailure> {
     let own = servers.mode().database;
     let worker = servers.worker();

@@ -1,7 +1,7 @@
 //! HOTKEYS: the keys with the most requests through this proxy.
 //!
 //! `HOTKEYS [count]` returns them at once. `HOTKEYS START ...` and its counterparts record a period, as in
-//! Redis 8.6. `HOTKEY` returns them as text, as Samaritan.
+//! Redis 8.6. `HOTKEY` returns the keys as text, as Samaritan does.
 
 mod options;
 
@@ -17,14 +17,15 @@ use crate::hot_keys::{Recording, RecordingOptions, Report};
 use crate::session::reply_writer::ReplyWriter;
 use crate::worker::{Shared, Worker};
 
-/// The keys that are returned without a count, and the most.
+/// The number of keys that are returned if the request has no count.
 const COUNT: usize = 10;
+/// The most keys that are returned.
 const COUNT_MAX: usize = 512;
 
 /// The most keys in the report of Samaritan.
 const REPORTED_MAX: usize = 50;
 
-/// The largest counter in this report.
+/// The largest counter in the report of Samaritan.
 const REPORTED_COUNTER_MAX: u32 = 255;
 
 pub(super) fn hot_keys(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
@@ -150,8 +151,11 @@ fn stop(call: &mut Call<'_>) {
 /// Returns whether a recording was active.
 fn stop_recording(shared: &Shared) -> bool {
     shared.hot_keys.with_recording(|recording| {
-        let active = recording.as_mut().filter(|recording| recording.is_active());
-        active.map(|recording| recording.stop(shared.total_load())).is_some()
+        let Some(active) = recording.as_mut().filter(|recording| recording.is_active()) else {
+            return false;
+        };
+        active.stop(shared.total_load());
+        true
     })
 }
 
@@ -256,7 +260,7 @@ fn ranges(slots: &BTreeSet<u16>) -> Vec<(u16, u16)> {
     if ranges.is_empty() { vec![(0, 16383)] } else { ranges }
 }
 
-/// A range with a single slot has one element.
+/// Writes ranges of slots. A range with a single slot has one element.
 fn write_ranges(ranges: &[(u16, u16)], reply: &mut ReplyWriter<'_>) {
     reply.array(ranges.len());
     for (first, last) in ranges {

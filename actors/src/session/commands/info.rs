@@ -40,9 +40,9 @@ pub(super) fn info(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
 /// A section of INFO.
 struct Section {
     name: &'static str,
-    /// Whether INFO without arguments shows it.
+    /// Whether INFO without arguments shows this section.
     is_default: bool,
-    /// Whether some of its values come from the servers.
+    /// Whether some values of this section come from the servers.
     has_servers: bool,
     content: Content,
 }

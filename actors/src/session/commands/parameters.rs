@@ -1,7 +1,8 @@
 //! CONFIG GET and CONFIG SET without `operator_commands`: the parameters that clients and tools read.
 //!
-//! Those of connections have the values of the proxy. A [`ServerParameter`] is read from all primaries. No request of a
-//! client is sent to a server, so none can change a parameter or read another one.
+//! The parameters of connections have the values of the proxy. A [`ServerParameter`] is read from all
+//! primaries. No request of a client is sent to a server, so a client can neither change a parameter nor read
+//! one that is not listed.
 //!
 //! Bounds: one request per primary and parameter; [`VALUE_BYTES_MAX`].
 
@@ -21,14 +22,15 @@ use crate::worker::Shared;
 /// A longer value of CONFIG SET is refused without a comparison.
 const VALUE_BYTES_MAX: usize = 1024;
 
-/// How long a pattern waits for the servers, as INFO does. Monitoring tools send both, also while a server hangs.
+/// How long a pattern waits for the servers, which is as long as INFO waits. Monitoring tools send both
+/// commands, also while a server hangs.
 const OPTIONAL_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// A parameter that a request has selected.
 struct Selected {
     /// Clients look up a parameter in the reply by the name that they sent, in its case.
     name: Vec<u8>,
-    /// Only a pattern matches it, so it is left out if its value is unknown.
+    /// Whether only a pattern matches the parameter. It is then left out if its value is unknown.
     is_optional: bool,
 }
 
@@ -76,7 +78,8 @@ pub(super) fn get(call: &mut Call<'_>) {
     });
 }
 
-/// CONFIG SET succeeds if every primary has the values already. Libraries send it at each start.
+/// CONFIG SET. It succeeds if every primary already has the values. Libraries send this command at each
+/// start.
 pub(super) fn compare(call: &mut Call<'_>) {
     let text = |value: &[u8]| {
         (value.len() <= VALUE_BYTES_MAX).then(|| String::from_utf8_lossy(value).into_owned())

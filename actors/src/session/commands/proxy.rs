@@ -8,7 +8,7 @@
 //!                             warnings  ...
 //! ```
 //!
-//! A map in RESP3, and an array of names and values in RESP2.
+//! The reply is a map in RESP3, and an array of names and values in RESP2.
 
 use command::{Access, Args, LocalCommand, Plan, ProxyCommand};
 use routing::{SlotAssignment, SlotId, SlotTable};
@@ -73,11 +73,14 @@ fn primary(assignment: &SlotAssignment) -> &str {
 }
 
 fn state(assignment: &SlotAssignment) -> &'static str {
-    match assignment {
-        _ if assignment.is_offline() => "offline",
-        _ if assignment.is_locked => "locked",
-        _ if assignment.is_migrating() => "migrating",
-        _ => "normal",
+    if assignment.is_offline() {
+        "offline"
+    } else if assignment.is_locked {
+        "locked"
+    } else if assignment.is_migrating() {
+        "migrating"
+    } else {
+        "normal"
     }
 }
 

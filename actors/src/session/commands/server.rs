@@ -107,7 +107,7 @@ pub(super) fn help(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     call.worker.commands.answer_help(call.command, reply.buffer());
 }
 
-/// The client receives the requests of all clients of the proxy from now on.
+/// MONITOR. The client receives the requests of all clients of the proxy from now on.
 pub(super) fn monitor(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     let worker = call.worker;
     let id = call.client.record.id;
@@ -115,7 +115,8 @@ pub(super) fn monitor(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     if call.client.record.is_monitor.replace(true) {
         return reply.ok();
     }
-    // MONITOR slows down the servers, and shows the scripts of their other clients.
+    // MONITOR on the servers slows them down, and shows the scripts of their other clients. So it needs
+    // `operator_commands`.
     if !worker.settings.config.operator_commands {
         worker.shared.monitors.add(id, LineReceiver::Session(session));
         return reply.ok();

@@ -60,7 +60,7 @@ pub(super) fn get(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
 }
 
 pub(super) fn len(call: &mut Call<'_>) {
-    // Each worker keeps this number of entries, and GET returns the newest of all.
+    // Each worker keeps up to `count_max` entries, and GET returns the newest `count_max` of all workers.
     let count_max = call.worker.shared.thresholds.slow_log_len();
     let counts = call.links.workers.ask(|worker| worker.slow_log().len());
     call.ask_workers(counts, move |counts, reply| {

@@ -50,7 +50,8 @@ pub(super) fn change(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     enable(call, current, options, all);
 }
 
-/// Replies when all servers track the client.
+/// Enables or changes tracking, and replies when all servers track the client. `options` are those of this
+/// request, and `all` also has the prefixes of earlier requests.
 #[expect(clippy::disallowed_methods, reason = "BOUND: one message per command of the client")]
 fn enable(
     call: &mut Call<'_>,

@@ -103,12 +103,12 @@ pub(super) fn exec(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
             None => reply.error(text::EXEC_ABORT),
         };
     }
-    queue.script_user = queue.runs_script.then(|| call.client.script_user()).flatten();
+    queue.script_user = if queue.runs_script { call.client.script_user() } else { None };
     let answer = |step: LocalStep| (step.position, answer_step(call, &step), step.runs_first);
     let locals = std::mem::take(&mut queue.locals).into_iter().map(answer).collect();
     let servers = call.servers();
     let format = call.format;
-    // CLIENT CACHING within a transaction concerns its requests.
+    // CLIENT CACHING within a transaction only concerns the requests of this transaction.
     call.client.is_marked = false;
     if queue.executor(&watched, servers.is_tracking()) != Executor::Tracked {
         call.report_untracked(&queue.keys.names);
@@ -167,7 +167,8 @@ pub(super) fn exec(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
 enum Outcome {
     /// A watched key has changed: nothing was executed.
     Changed,
-    /// The encoded reply of the server. `is_converting`: it is RESP2, and the client uses RESP3.
+    /// The encoded reply of the server. `is_converting` is true if the reply is RESP2 and the client uses
+    /// RESP3.
     Executed { answer: Bytes, is_converting: bool },
 }
 
@@ -178,7 +179,7 @@ async fn execute_tracked(servers: &Servers, queue: &Queue) -> Result<Outcome, Re
     let len = u16::try_from(queue.requests_len + 2).unwrap_or(u16::MAX);
     let mut answers = servers.ask_on_tracking_conn(reservation.server(), &requests, len).await;
     let mut refusal = None;
-    // The last reply is that of EXEC. There is only one if the connection was lost.
+    // The last reply is the one to EXEC. If the connection was lost, it is the only reply.
     while let Ok(Some((_, len))) = Value::decode(&answers)
         && len < answers.len()
     {
@@ -253,7 +254,8 @@ async fn execute_dedicated(
         },
     };
     if watches && conn.reservation.is_migrating() {
-        // The request would wait for a change of the slot, which waits for the reservation.
+        // Moving the keys would wait for a change of the slot, which waits for this reservation. So the move
+        // also ends when the reservation is recalled.
         let recalled = conn.reservation.recalled(Recall::Finish);
         tokio::select! {
             moved = move_keys(servers, &queue.keys) => moved?,
@@ -315,7 +317,8 @@ async fn finish(
     if let Some(database) = queue.selected_database(&answer) {
         conn.note_database(database);
     }
-    // After another error, the transaction may still be open.
+    // After an error other than EXECABORT, the transaction may still be open, so the connection is not
+    // reused.
     if !answer.starts_with(b"-") || answer.starts_with(b"-EXECABORT") {
         conn.release();
     }
@@ -375,8 +378,8 @@ async fn begin(
     conn.read().await
 }
 
-/// Begins the transaction on the server within the time limit. `None`: the server has closed the
-/// connection, and the idle ones are closed, too.
+/// Begins the transaction on the server within the time limit. Returns `None` if the server has closed the
+/// connection. The idle connections to this server are then closed, too.
 async fn begun(
     servers: &Servers,
     conn: &mut DedicatedConn,

@@ -14,7 +14,8 @@ use crate::users::acl_log::shown;
 
 const ARGS_MAX: usize = 32;
 
-/// The commands that change all keys or the code on the servers, but are not marked as those of administrators.
+/// The commands that change all keys or the code on the servers, but are not marked as commands for
+/// administrators.
 const OTHERS: [&str; 8] = [
     "flushall",
     "flushdb",
@@ -26,11 +27,11 @@ const OTHERS: [&str; 8] = [
     "function|restore",
 ];
 
-/// Records a command for operators. The result of one that the proxy runs follows in `audit/replies.rs`.
+/// Records a command for operators. If the proxy runs the command, `audit/replies.rs` adds its result.
 pub(super) struct AuditTrail;
 
 impl Stage for AuditTrail {
-    /// Such commands have no key.
+    /// Audited commands have no key, so they never use the fast path.
     #[inline]
     fn may_skip(_: &SessionActor) -> bool {
         true

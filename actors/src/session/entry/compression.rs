@@ -12,7 +12,8 @@ use crate::message::reply::{Piece, ReplyBatch};
 use crate::session::SessionActor;
 use crate::value_codec::ValueCodec;
 
-/// Prepares the expansion of the replies to requests of the fast path. Those without a compressed value need none.
+/// Prepares the expansion of the replies to requests of the fast path. Replies without a compressed value
+/// need no expansion.
 #[inline(never)]
 pub(in crate::session) fn find_compressed(session: &mut SessionActor, batch: &ReplyBatch) {
     let worker = &session.worker;

@@ -24,7 +24,7 @@ use crate::servers::Servers;
 use crate::session::SessionActor;
 use crate::session::commands::OnDisconnect;
 
-/// Keeps the script of EVAL. Libraries send it once, and then use EVALSHA for the keys of all servers.
+/// Keeps the script of EVAL. Libraries send a script once, and then use EVALSHA for the keys of all servers.
 pub(super) struct ScriptKeeping;
 
 impl Stage for ScriptKeeping {
@@ -48,8 +48,8 @@ impl Stage for ScriptKeeping {
     }
 }
 
-/// Sends the script before an EVALSHA that is about to be added to the batch, if the server may not have
-/// it. The client does not receive the reply.
+/// Sends SCRIPT LOAD before an EVALSHA that is about to be added to the batch, if the server may not have the
+/// script. The client does not receive the reply to SCRIPT LOAD.
 pub(in crate::session) fn prepare(
     session: &mut SessionActor,
     batch: &mut Batch,
@@ -95,8 +95,8 @@ pub(in crate::session) fn prepare(
     session.route(&mut alone);
 }
 
-/// Repeats the last EVALSHA if these replies say that its script is missing. Returns false if the session
-/// must pass them on.
+/// Repeats the last EVALSHA if the replies in `batch` say that its script is missing. Returns false if the
+/// session must pass the replies on.
 #[cold]
 pub(in crate::session) fn repeat(session: &mut SessionActor, batch: &ReplyBatch) -> bool {
     let (Some(sent), [reply]) = (session.stages.sent_script.take(), &batch.replies[..]) else {
@@ -111,7 +111,7 @@ pub(in crate::session) fn repeat(session: &mut SessionActor, batch: &ReplyBatch)
     let Sent { ticket, slot, frame, digest } = *sent;
     let Some(script) = session.worker.shared.scripts.get(digest) else { return false };
     let servers = Servers::new(&session.worker, &session.links.router, session.client.mode());
-    // ORDER: later requests are executed after it.
+    // ORDER: later requests are executed after the repeated EVALSHA.
     session.stages.waits_for_replies = true;
     let repeated = Box::pin(async move {
         servers.forward(slot, Access::Write, load_request(&script)).await;

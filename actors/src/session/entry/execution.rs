@@ -85,7 +85,7 @@ impl Stage for WindowEntry {
 pub(super) struct PipelineWrites;
 
 impl Stage for PipelineWrites {
-    /// The fast path counts them itself.
+    /// The fast path counts the writes itself.
     #[inline]
     fn may_skip(_: &SessionActor) -> bool {
         true
@@ -136,8 +136,8 @@ fn record(session: &mut SessionActor, request: &Request<'_>) {
     match (planned.command, &planned.plan) {
         // A refused request may contain anything, such as a password in the wrong place.
         (None, _) | (_, Plan::Reject(_)) => {}
-        (Some(it), plan) if is_exec(plan) => {
-            queueing::record_exec(session, data, frame.clone(), args, it);
+        (Some(exec), plan) if is_exec(plan) => {
+            queueing::record_exec(session, data, frame.clone(), args, exec);
         }
         (Some(command), _) => session.window.record(data, frame.clone(), args, command),
     }
@@ -189,7 +189,8 @@ fn execute(session: &mut SessionActor, request: &mut Request<'_>) {
         }
         Plan::Local(local) => {
             hot_keys::count_local(session, (local, planned.command), args, ticket, len);
-            // The command may change the mode: earlier requests use the current one.
+            // The command may change the mode of the connections, so earlier requests are sent first, in the
+            // current mode.
             session.route(batch);
             run_local(session, local, planned.command.map(Command::id), ticket, args);
         }
@@ -278,8 +279,8 @@ pub(super) fn run_local(
     }
 }
 
-/// Whether messages about changed keys wait for the reply to EXEC. Many are about changes of the transaction
-/// itself.
+/// Whether messages about changed keys wait for the reply to EXEC. Many of these messages are about changes
+/// of the transaction itself.
 fn is_tracked_exec(local: LocalCommand, client: &ClientState) -> bool {
     local == EXEC && client.record.tracking.get().is_some()
 }

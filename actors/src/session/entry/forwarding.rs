@@ -5,7 +5,7 @@
 //! (`forwarded_commands`). So this module checks the state once per read, and the command once per series of
 //! requests with the same command.
 //!
-//! It stops at the first request that needs more, which passes the stages.
+//! The fast path stops at the first request that needs more. That request passes the stages.
 
 use std::rc::Rc;
 
@@ -22,11 +22,11 @@ use crate::session::{SessionActor, hot_keys, replica_reads};
 use crate::stats::slow_log::wrapped;
 use crate::worker::Worker;
 
-/// The most requests for which memory is reserved with the first one.
+/// The most requests for which memory is reserved when the first request of a pipeline enters.
 const RESERVED_MAX: usize = 128;
 
-/// Enters the requests of the batch's data from `position` on, as far as they only have to be forwarded and the window has
-/// room. Returns the end of the last one.
+/// Enters the requests of the batch's data from `position` on, as far as they only have to be forwarded and
+/// the window has room. Returns the end of the last request that has entered.
 pub(in crate::session) fn enter(
     session: &mut SessionActor,
     batch: &mut Batch,

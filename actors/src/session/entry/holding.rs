@@ -47,7 +47,8 @@ impl Stage for ClientPause {
     }
 }
 
-/// Holds the writes for a server whose gate is full (INVARIANT I-7). Here they delay no other client, and no slot update.
+/// Holds the writes for a server whose gate is full (INVARIANT I-7). While they wait in the session, they
+/// delay no other client and no slot update.
 pub(super) struct GateLimit;
 
 impl Stage for GateLimit {
@@ -62,7 +63,7 @@ impl Stage for GateLimit {
     }
 }
 
-/// Whether a request has to wait for a full gate. The deadlines of the held replies limit that.
+/// Whether a request has to wait for a full gate. The deadlines of the held replies limit the wait.
 #[cold]
 fn gate_before(session: &mut SessionActor, request: &Request<'_>) -> bool {
     if effect_now(session, &request.planned, &request.args) != Some(Effect::Write) {
@@ -119,7 +120,7 @@ impl Stage for EarlierReplies {
                     }
                     None => !session.window.is_empty(),
                 },
-                // It closes the connections on which the earlier requests of a tracking client run.
+                // RESET closes the connections on which the earlier requests of a tracking client run.
                 Plan::Local(LocalCommand::Reset) => {
                     session.client.record.tracking.get().is_some() && !session.window.is_empty()
                 }
@@ -219,8 +220,9 @@ pub(in crate::session) fn resume(session: &mut SessionActor) {
     }
 }
 
-/// The replies to COMMAND INFO within [`ANSWER_TIMEOUT`], so that a server that hangs does not hide those of the others. If a
-/// description `is_needed`, the first one may take as long as any reply. `None`: there are no servers.
+/// The replies to COMMAND INFO that arrive within [`ANSWER_TIMEOUT`], so that a server that hangs does not
+/// hide the replies of the others. If a description `is_needed`, the first reply may take as long as any
+/// reply of a server. `None` if there are no servers.
 async fn ask_for_description(
     servers: &Servers,
     name: &[u8],
@@ -251,7 +253,7 @@ async fn ask_for_description(
     Some(replies)
 }
 
-/// What the first server that knows a command has returned for it.
+/// The description of a command, from the first server that knows the command.
 fn description(replies: Option<&[(Bytes, BackendAddr)]>, name: &[u8], log: &Logger) -> Description {
     let mut found = None;
     let mut missing_on = None;
@@ -269,7 +271,7 @@ fn description(replies: Option<&[(Bytes, BackendAddr)]>, name: &[u8], log: &Logg
     if found.is_some()
         && let Some(server) = missing_on
     {
-        // Once per command, because it is known from now on.
+        // Logged once per command, because the command is known from now on.
         warn!(log, "backends have different versions or modules: \
             a command only works for some keys";
             "command" => %name.escape_ascii(), "missing_on" => %server);

@@ -36,7 +36,8 @@ fn name_of(worker: &Worker, command: &Command, args: &Args<'_>) -> ScriptName {
     script_name(command, args, |text| worker.servers.scripts.digest_of(text).0)
 }
 
-/// `None` if the call need not wait.
+/// Counts the call of a script, and holds the call if the script is due for an observation. `None` if the
+/// call need not wait.
 #[inline(never)]
 fn hold_script(session: &mut SessionActor, request: &Request<'_>, command: &Command) -> Option<()> {
     let worker = &session.worker;
@@ -117,7 +118,8 @@ fn is_uncovered(session: &SessionActor, request: &Request<'_>, command: &Command
 
 /// Whether an EVALSHA that is refused for its slots gets NOSCRIPT instead, so that its client sends the text.
 ///
-/// The call fails anyway. Any other one must reach the server, because its client may be unable to send the text.
+/// Such a call fails anyway. Any other EVALSHA must reach the server, because its client may be unable to
+/// send the text.
 #[cold]
 pub(super) fn asks_for_text(worker: &Worker, command: Option<&Command>, args: &Args<'_>) -> bool {
     let Some(command) = command.filter(|command| command.name().starts_with("evalsha")) else {
@@ -155,12 +157,9 @@ fn record(session: &mut SessionActor, request: &Request<'_>) {
     let Request { planned, args, commands, .. } = request;
     if let Some(command) = planned.command
         && session.stages.observed_script.take() == Some(request.ticket)
+        && let Some(script) = worker.key_uses().known_script(&name_of(worker, command, args))
     {
-        worker
-            .key_uses()
-            .known_script(&name_of(worker, command, args))
-            .into_iter()
-            .for_each(|script| script.note_sent(session.client.next_database(), args));
+        script.note_sent(session.client.next_database(), args);
     }
     let is_merged = || {
         worker.settings.config.cross_slot == CrossSlot::Merge

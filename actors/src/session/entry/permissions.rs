@@ -35,8 +35,8 @@ use crate::session::{Phase, SessionActor};
 use crate::stats::reject_reason::RejectReason;
 use crate::users::acl_log::AclEvent;
 
-/// A request that has waited longer after its check is checked again. A client can delay it by not reading its
-/// replies, and an operator with CLIENT PAUSE.
+/// A request that has waited longer than this after its check is checked again. A client can delay a request
+/// by not reading its replies, and an operator can delay it with CLIENT PAUSE.
 const VERDICT_AGE_MAX: Duration = Duration::from_millis(250);
 
 const EXEC: Plan = Plan::Local(LocalCommand::Transaction(TransactionCommand::Exec));
@@ -66,7 +66,8 @@ impl Stage for ScriptRestriction {
     }
 }
 
-/// Holds a request until it is checked. No later stage may hold it, because a verdict is only valid for one request.
+/// Holds a request until it is checked. No later stage may hold the request, because a verdict is only valid
+/// for one request.
 pub(super) struct PermissionCheck;
 
 impl Stage for PermissionCheck {
@@ -106,7 +107,7 @@ impl Stage for PermissionRefusal {
     }
 }
 
-/// Returns true if the request has to wait for the servers.
+/// Checks a login, or a request of an ACL user. Returns true if the request has to wait for the servers.
 #[inline(never)]
 fn check(session: &mut SessionActor, planned: &Planned<'_>, args: &Args<'_>) -> bool {
     let checked = session.client.check.take().and_then(|check| check.take());
@@ -233,7 +234,8 @@ fn ask_servers(
     let links = Rc::clone(&session.links);
     let command = planned.command.map(Command::id);
     hold(session, async move {
-        // Another process has handed over the client, or its certificate has named the user.
+        // A login has no grants yet if another process has handed over the client, or if its certificate has
+        // named the user.
         if login.grants().is_none() && links.logins.check(&login).await != LoginStatus::Valid {
             return Verdict::Denied(Denial::unlogged(text::ACL_UNCHECKED));
         }
@@ -253,8 +255,8 @@ fn ask_servers(
     });
 }
 
-/// Visits the requests of a transaction, with the database that it has selected before each. EXEC checks them again, because the
-/// permissions may have changed since they were queued.
+/// Visits each request of a transaction, with the database that the transaction has selected before it. EXEC
+/// checks the requests again, because the permissions may have changed since they were queued.
 fn for_each_queued(session: &SessionActor, mut visit: impl FnMut(&Args<'_>, Option<u16>)) {
     let Some(queue) = session.client.transaction.queued() else { return };
     for step in &queue.locals {

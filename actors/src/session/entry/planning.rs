@@ -1,5 +1,6 @@
-//! Plans requests again whose first plan depends on the servers: those that work only because one server
-//! has all slots, and commands that only some servers have. Also comparisons with values that are never compressed.
+//! Plans a request again if its first plan depends on the servers: requests that work only because one server
+//! has all slots, and commands that only some servers have. Comparisons with values that are never compressed
+//! are also planned again.
 
 use std::mem::replace;
 use std::sync::Arc;

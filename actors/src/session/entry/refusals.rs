@@ -12,7 +12,7 @@ use crate::session::pushes::refusal_for_subscriber;
 use crate::session::{SessionActor, authentication};
 use crate::stats::reject_reason::RejectReason;
 
-/// The most lines of a worker about clients with another protocol.
+/// The most log lines per second that a worker writes about clients with another protocol.
 const LOGGED_PER_SECOND: u32 = 10;
 
 /// Closes the connection without a reply, as Redis does: a web page can make the browser of its visitor send
@@ -20,7 +20,7 @@ const LOGGED_PER_SECOND: u32 = 10;
 pub(super) struct HttpRefusal;
 
 impl Stage for HttpRefusal {
-    /// Such requests have no known command.
+    /// HTTP requests have no known command, so they never use the fast path.
     #[inline]
     fn may_skip(_: &SessionActor) -> bool {
         true
@@ -37,7 +37,8 @@ impl Stage for HttpRefusal {
     }
 }
 
-/// Closes a client whose first bytes are a handshake that this port does not expect. Errors for them would shift its replies.
+/// Closes a client whose first bytes are a handshake that this port does not expect, and returns whether it
+/// did. Error replies to these bytes would shift the replies to the client's requests.
 #[cold]
 pub(super) fn refuse_foreign_protocol(session: &mut SessionActor, first: &[u8]) -> bool {
     let reason = match first {
@@ -53,7 +54,8 @@ pub(super) fn refuse_foreign_protocol(session: &mut SessionActor, first: &[u8]) 
     true
 }
 
-/// Such a client usually connects again at once, so only some are logged.
+/// Closes a client that uses another protocol. Such a client usually connects again at once, so only some of
+/// them are logged.
 fn close_foreign_client(session: &mut SessionActor, reason: &str) {
     let admitted = session.worker.stats.foreign_clients.borrow_mut().admit(LOGGED_PER_SECOND);
     if let Some(omitted) = admitted {
@@ -152,7 +154,7 @@ fn refuse_for_import(session: &mut SessionActor, request: &Request<'_>) -> Outco
         _ if is_exec => {
             (session.client.transaction.effect().is_write(), session.client.transaction.is_open())
         }
-        // The sequence of a replica would be incomplete, too.
+        // SYNC and PSYNC count as reads, because the data for a replica would be incomplete, too.
         _ => (
             commands.effect(args).is_write(),
             planned.command.is_none_or(|command| {

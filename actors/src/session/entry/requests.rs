@@ -108,7 +108,7 @@ impl SessionActor {
     }
 }
 
-/// Processes the requests from `position` on. The first one needs more than being forwarded.
+/// Processes the requests from `position` on. The fast path has stopped at the first of them.
 #[inline(never)]
 fn take_other_requests(session: &mut SessionActor, batch: &mut Batch, mut position: usize) {
     if session.client.record.last_command.get().is_none()

@@ -17,9 +17,9 @@ use crate::session::transaction::Queue;
 pub(crate) struct StageState {
     /// Whether the next request waits for the replies to all earlier ones.
     pub(crate) waits_for_replies: bool,
-    /// Only with a Redis Cluster.
+    /// The keys of the requests in flight. Only used with a Redis Cluster.
     pub(crate) keys_in_flight: Option<Box<KeysInFlight>>,
-    /// Only used with replicas of a Redis Cluster.
+    /// The slots of the reads in flight. Only used with replicas of a Redis Cluster.
     pub(crate) reads_in_flight: ReadsInFlight,
     /// An EVALSHA that is repeated if the server does not have the script.
     pub(crate) sent_script: Option<Box<Sent>>,
@@ -47,11 +47,13 @@ pub(crate) struct SentUnit {
     pub(super) command: Option<CommandId>,
     pub(super) queue: Box<Queue>,
     pub(super) slot: SlotId,
-    /// It has had no effect, and waits for the replies to earlier requests.
+    /// Whether the unit has to run again. It has had no effect, and waits for the replies to earlier
+    /// requests.
     pub(super) is_due: bool,
 }
 
-/// The keys of requests that must not be overtaken. For the hash of each key: the hash of all keys of its request.
+/// The keys of requests that must not be overtaken. Maps the hash of each key to the hash of all keys of its
+/// request.
 #[derive(Default)]
 pub(crate) struct KeysInFlight(pub(crate) HashMap<u64, u64>);
 

@@ -5,7 +5,7 @@
 //!                                     └─ READONLY, and nothing follows ─► a dedicated connection (`commands/`)
 //! ```
 //!
-//! Bounds: a session keeps its last unit until the reply arrives. `transaction.rs` limits its size.
+//! Bounds: a session keeps its last unit until the reply arrives. `transaction.rs` limits the size of a unit.
 
 use std::rc::Rc;
 
@@ -32,14 +32,15 @@ use crate::session::{SessionActor, key_order};
 /// A request that is sent as a unit.
 pub(super) struct UnitPlan {
     slot: SlotId,
-    /// All its slots, if it has several.
+    /// All slots of the transaction, if it has several.
     slots: Option<Box<FanOutRequest>>,
-    /// The bytes of its queued requests.
+    /// The bytes of the queued requests.
     pub(super) queued_bytes: u32,
     pub(super) may_be_large: bool,
 }
 
-/// Decides whether a request is an EXEC that is sent as a unit, and whether that must wait for earlier replies.
+/// Returns a plan if the request is an EXEC that is sent as a unit, and whether the unit must wait for
+/// earlier replies.
 #[inline(never)]
 pub(super) fn plan(session: &mut SessionActor, request: &Request<'_>) -> Option<(UnitPlan, bool)> {
     let client = &session.client;
@@ -129,7 +130,7 @@ pub(in crate::session) fn take_reply(session: &mut SessionActor, batch: &mut Rep
     let is_alone = batch.replies.len() == 1 && reply.piece == Piece::Whole;
     let is_refused =
         batch.data.strip_prefix(DISCARDED).is_some_and(|reason| reason.starts_with(b"READONLY "));
-    // ORDER: it must not run after a later request.
+    // ORDER: the unit must not run after a later request, so it is only repeated if it is the last one.
     let is_last = sent.ticket.number().wrapping_add(1) == session.window.next_ticket().number();
     if is_alone && is_refused && is_last {
         sent.is_due = true;

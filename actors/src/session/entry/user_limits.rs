@@ -1,4 +1,5 @@
-//! The stages for `user_max_requests`, and for the requests of each user. On the fast path, `user_filter.rs` does the same.
+//! The stages that enforce `user_max_requests` and count the requests of each user. On the fast path,
+//! `user_filter.rs` does both.
 
 use tokio::time::sleep;
 

@@ -12,7 +12,7 @@
 /// The length of the mark after a snapshot of unknown length.
 const MARK_BYTES: usize = 40;
 
-/// A longer line is not one that announces a snapshot.
+/// The longest line that is kept. A line that announces a snapshot is shorter.
 const LINE_BYTES_MAX: usize = 512;
 
 /// How far the transfer of the snapshot to a replica has come.
@@ -74,7 +74,7 @@ impl Transfer {
         }
     }
 
-    /// What follows a line; `None` if it is another one.
+    /// The state after a complete line; `None` if another line follows.
     fn after(line: &[u8]) -> Option<Self> {
         let line = std::str::from_utf8(line).ok()?.trim_end();
         if line.starts_with("+CONTINUE") {

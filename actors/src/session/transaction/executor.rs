@@ -4,7 +4,8 @@ use routing::placement::KeySlots;
 
 use super::{Queue, Watched};
 
-/// A larger transaction gains little on a shared connection, and delays other clients.
+/// The most requests of a transaction on a shared connection. A larger transaction gains little there, and
+/// delays other clients.
 const REQUESTS_MAX: usize = 1024;
 const BYTES_MAX: usize = 256 * 1024;
 
@@ -14,33 +15,39 @@ const SMALL_REPLIES_MAX: usize = 64;
 /// The connection on which a transaction runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) enum Executor {
-    /// A shared one (`entry/units.rs`). A dedicated one steps in while that cannot take it.
+    /// A shared connection (`entry/units.rs`). A dedicated connection is used while the shared one cannot
+    /// take the transaction.
     Shared,
-    /// The one on which the server tracks the client.
+    /// The connection on which the server tracks the client.
     Tracked,
-    /// A dedicated one for each server of its keys.
+    /// A dedicated connection for each server of the keys.
     Split,
-    /// A dedicated one, which may already watch keys.
+    /// A dedicated connection, which may already watch keys.
     Dedicated,
 }
 
 impl Queue {
     pub(in crate::session) fn executor(&self, watched: &Watched, is_tracking: bool) -> Executor {
-        match () {
-            () if !matches!(watched, Watched::Nothing) => Executor::Dedicated,
-            () if self.may_split() => Executor::Split,
-            () if is_tracking && self.needs_no_preparation() => Executor::Tracked,
-            () if !is_tracking && self.is_ordinary() => Executor::Shared,
-            () => Executor::Dedicated,
+        if !matches!(watched, Watched::Nothing) {
+            Executor::Dedicated
+        } else if self.may_split() {
+            Executor::Split
+        } else if is_tracking && self.needs_no_preparation() {
+            Executor::Tracked
+        } else if !is_tracking && self.is_ordinary() {
+            Executor::Shared
+        } else {
+            Executor::Dedicated
         }
     }
 
-    /// Whether its keys may be on several servers.
+    /// Whether the keys of the transaction may be on several servers.
     pub(super) fn may_split(&self) -> bool {
         self.splits && self.slots.len() > 1 && !self.has_select()
     }
 
-    /// Whether its keys are in several slots. The rules may have changed since the first ones were queued.
+    /// Whether the keys of the transaction are in several slots. The slots are computed again, because the
+    /// placement rules may have changed since the first keys were queued.
     #[cold]
     pub(super) fn is_apart(&mut self, slots: KeySlots<'_>) -> bool {
         let last = self.slots.last().copied();
@@ -52,7 +59,8 @@ impl Queue {
         is_apart
     }
 
-    /// Whether it is one write on a connection that keeps its user and its database.
+    /// Whether the transaction can be sent in one write, on a connection that keeps its user and its
+    /// database.
     fn needs_no_preparation(&self) -> bool {
         self.scripts.is_empty()
             && self.script_user.is_none()
@@ -60,7 +68,8 @@ impl Queue {
             && self.requests_len < usize::from(u16::MAX - 2)
     }
 
-    /// Whether one server executes all requests, they leave its connection unchanged, and the client gets its reply as it is.
+    /// Whether one server executes all requests, the requests leave the connection unchanged, and the client
+    /// gets the reply of the server unchanged.
     fn is_ordinary(&self) -> bool {
         let has_changes =
             !self.locals.is_empty() || !self.published.is_empty() || !self.compressed.is_empty();

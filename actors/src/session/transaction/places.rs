@@ -1,4 +1,5 @@
-//! What decides where a request of a transaction is executed: at once, by the proxy, or by the server.
+//! The rules that decide where a request of a transaction is executed: at once, by the proxy, or by the
+//! server.
 
 use command::{
     AllServersCommand, Args, LocalCommand, OperatorCommand, Plan, Planned, PubSubCommand,
@@ -21,7 +22,8 @@ pub(super) fn is_immediate(planned: &Planned<'_>) -> bool {
     )
 }
 
-/// Whether the proxy answers a queued command itself. SCAN because its cursor is that of the proxy.
+/// Whether the proxy answers a queued command itself. This includes SCAN, because the client has a cursor of
+/// the proxy.
 pub(super) fn is_step_of_proxy(local: LocalCommand) -> bool {
     !local.runs_alone()
         || matches!(
@@ -64,7 +66,8 @@ pub(super) fn is_config(command: OperatorCommand) -> bool {
     matches!(command, OperatorCommand::ConfigGet | OperatorCommand::ConfigSet)
 }
 
-/// Whether it is DEBUG SLEEP. In a transaction, it pauses the server of the transaction, not all servers.
+/// Whether a request of DEBUG is DEBUG SLEEP. In a transaction, it pauses the server of the transaction, not
+/// all servers.
 pub(super) fn is_sleep(args: &Args<'_>) -> bool {
     args.get(1).is_some_and(|subcommand| subcommand.eq_ignore_ascii_case(b"sleep"))
 }

@@ -10,7 +10,7 @@ use crate::servers::{DedicatedConn, RequestKeys};
 pub(in crate::session) enum Watched {
     #[default]
     Nothing,
-    /// The server watches them for this connection. `keys` has one for each slot, but not all.
+    /// The server watches the keys for `conn`. `keys` only keeps one key of each slot.
     Keys { conn: Box<DedicatedConn>, keys: RequestKeys },
     /// The slot of a key gets another server, or the server is lost: EXEC fails.
     Changed,

@@ -26,7 +26,7 @@ impl Elements {
         self.len
     }
 
-    /// Their size in bytes.
+    /// The size of the encoded elements in bytes.
     pub(super) fn size(&self) -> usize {
         self.bytes.len()
     }

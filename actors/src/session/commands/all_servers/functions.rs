@@ -41,7 +41,8 @@ pub(super) fn flush(call: &mut Call<'_>) {
     change(call, others, |_| false);
 }
 
-/// Sends the request to the first server, and if it succeeds, `others` to all other ones.
+/// Sends the request to the first server, and if it succeeds, sends `others` to all other servers.
+/// `is_harmless` selects the errors of the other servers that are ignored.
 fn change(call: &mut Call<'_>, others: Bytes, is_harmless: fn(&[u8]) -> bool) {
     let servers = call.servers();
     let request = call.request();

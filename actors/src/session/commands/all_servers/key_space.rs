@@ -3,8 +3,8 @@
 //! While a slot migrates, some of its keys are on the source, others on the target, and for a moment
 //! some are on both. So sources are asked before the other servers, and duplicates are removed.
 //!
-//! A pass over the servers reaches all keys of the slots that have the same servers before and after it. Passes are repeated
-//! until this was true for each slot at least once.
+//! A pass over the servers reaches all keys of the slots that have the same servers before and after the
+//! pass. Passes are repeated until each slot has kept its servers during at least one pass.
 //!
 //! Bounds: [`KEY_PASSES_MAX`] passes. Then the client gets an error.
 
@@ -25,7 +25,8 @@ use crate::session::commands::{Call, OnDisconnect};
 use crate::session::reply_writer::ReplyWriter;
 pub(super) use random_key::random_key;
 
-/// A migration changes the servers of a slot twice, so this is sufficient for several migrations in a row.
+/// The most passes over the servers. A migration changes the servers of a slot twice, so this is sufficient
+/// for several migrations in a row.
 const KEY_PASSES_MAX: usize = 8;
 
 /// DBSIZE accepts a sum in which keys may count twice from this pass on.
@@ -50,8 +51,8 @@ impl Missed {
     }
 }
 
-/// The servers after a pass, and its result. `None` if it has failed while the servers have changed: the proxy disconnects from
-/// servers without slots.
+/// Returns the servers after a pass, and the result of the pass. The result is `None` if the pass has failed
+/// while the servers have changed: the proxy disconnects from servers without slots.
 async fn after_pass<T>(
     servers: &Servers,
     before: &ServerList,
@@ -76,7 +77,8 @@ pub(super) fn dbsize(call: &mut Call<'_>) {
     });
 }
 
-/// The sum over all servers. It includes their keys of other slots, and keys that migrate may count twice.
+/// The sum of the keys on all servers. It includes keys of slots that their server does not serve, and keys
+/// that migrate may count twice.
 async fn count(servers: &Servers) -> Result<u64, Failure> {
     let mut before = survey(servers).await?;
     // The servers that have lost slots in the last pass, as the source of a resharding does in every pass.

@@ -83,7 +83,7 @@ impl Scan {
         Self { options: Vec::new(), count: COUNT }
     }
 
-    /// Sends one request to a server. `count` replaces that of the client.
+    /// Sends one SCAN request to a server. `count` replaces the COUNT of the client.
     pub(super) async fn read(
         &self,
         servers: &Servers,

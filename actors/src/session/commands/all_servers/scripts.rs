@@ -31,7 +31,7 @@ pub(super) fn load(call: &mut Call<'_>) {
     });
 }
 
-/// A script exists if all servers have it.
+/// SCRIPT EXISTS. A script exists if all servers have it.
 pub(super) fn exists(call: &mut Call<'_>) {
     let servers = call.servers();
     let request = call.request();
@@ -74,7 +74,7 @@ pub(super) fn kill(call: &mut Call<'_>) {
     let servers = call.servers();
     let requests = call.request();
     call.merge(OnDisconnect::Finish, async move {
-        // It never waits for held slots: the script may be the reason why a primary is silent.
+        // KILL never waits for held slots: the script may be the reason why a primary is silent.
         let all = servers.worker().servers.with_slots.borrow().clone();
         let limit = Some(servers.reply_timeout());
         let protocol = Protocol::Resp2;

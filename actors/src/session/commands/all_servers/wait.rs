@@ -93,12 +93,13 @@ struct Waiter {
 }
 
 impl Waiter {
-    /// The counts, unless they may lack a write of the client. That is reported once.
+    /// The reply with the counts. If a primary has failed since an unconfirmed write of the client, the
+    /// counts may lack this write, so the reply is an error. Each such failure is reported once.
     async fn reply(&self, goal: Goal) -> Merged {
         let counts = count(&self.servers, goal).await?;
         let since = &self.record.unconfirmed_since;
         let has_failed = since.get().is_some_and(|mark| mark != self.shared.primary_losses.mark());
-        // Durable writes survive that.
+        // Durable writes survive the failure of a primary.
         if has_failed && !self.shared.in_sync.is_on() {
             since.take();
             return Err(Failure::Text(MAY_BE_LOST));
@@ -196,7 +197,7 @@ fn decoded(reply: Bytes) -> Result<Value, Failure> {
     }
 }
 
-/// A failover in a Redis Cluster repeats the command.
+/// The smallest counts of all servers. The command is repeated after a failover in a Redis Cluster.
 async fn count(servers: &Servers, goal: Goal) -> Result<Counts, Failure> {
     let mut passes = 1;
     loop {

@@ -35,7 +35,7 @@ struct RelativeId {
     key: Box<[u8]>,
     /// The encoded request for the last entry of the stream.
     query: Vec<u8>,
-    /// The id of this entry, as soon as it is known.
+    /// The id of the last entry of the stream, as soon as it is known.
     last: Option<Box<[u8]>>,
 }
 
@@ -123,7 +123,7 @@ impl Request {
         }
     }
 
-    /// The shape of its reply, for servers without RESP3.
+    /// The shape of the reply to this command, for servers without RESP3.
     pub(super) fn shape(&self, worker: &Worker) -> &'static ReplyShape {
         let shape =
             worker.with_args(&self.encoded(false, None), |args| worker.commands.reply_shape(args));
@@ -140,7 +140,8 @@ impl Request {
         self.deadline.is_none_or(|end| end > Instant::now())
     }
 
-    /// The encoded request. `is_repeated`: with the remaining time. `limit_max`: with at most this time.
+    /// The encoded request. If `is_repeated`, its time limit is the remaining time. `limit_max` shortens a
+    /// longer time limit.
     pub(super) fn encoded(&self, is_repeated: bool, limit_max: Option<Duration>) -> Vec<u8> {
         let remaining = self.deadline.map(|end| end.saturating_duration_since(Instant::now()));
         let remaining = match (remaining, limit_max) {
@@ -161,7 +162,7 @@ impl Request {
 }
 
 impl Unit {
-    /// A time limit; zero without limit. `None` if the server will refuse it.
+    /// Parses a time limit; zero means no limit. `None` if the server will refuse the argument.
     fn parse(self, limit: &[u8]) -> Option<Duration> {
         let limit = std::str::from_utf8(limit).ok()?;
         match self {
@@ -172,7 +173,7 @@ impl Unit {
         }
     }
 
-    /// A time limit that ends no earlier than this one.
+    /// Formats `limit` as an argument. It is rounded up, so that the command never ends early.
     fn format(self, limit: Duration) -> String {
         let ms = limit.as_micros().div_ceil(1000).max(LIMIT_MS_MIN);
         match self {

@@ -23,7 +23,7 @@ const DURATION_MAX: i64 = 1_000_000;
 
 const SYNTAX: &str = "ERR syntax error";
 
-/// Reads the options from the arguments of the whole request. `key_space` is that of the proxy.
+/// Reads the options from the arguments of the whole request. `key_space` is the key space of the proxy.
 pub(super) fn options(
     args: &Args<'_>,
     key_space: KeySpace,
@@ -42,7 +42,7 @@ pub(super) fn options(
     Ok(options)
 }
 
-/// Reads the metrics, which end before the index `end`. As in Redis, one of two may be unknown.
+/// Reads the metrics, which end before the index `end`. As in Redis, one of two metrics may be unknown.
 fn metrics(
     args: &Args<'_>,
     end: usize,

@@ -17,7 +17,7 @@ pub(super) type Field = (&'static str, Source);
 /// Where the value of a field comes from. `Sum` to `Human` are computed from the INFO of all servers.
 #[derive(Clone, Copy)]
 pub(super) enum Source {
-    /// Always the same.
+    /// A value that never changes.
     Fixed(&'static str),
     /// A value of the proxy.
     Proxy(fn(&Values<'_>) -> String),
@@ -37,7 +37,7 @@ pub(super) enum Source {
     Ratio(&'static str, &'static str),
     /// The quotient of two sums, in percent.
     Percent(&'static str, &'static str),
-    /// The sum of another field, in a unit for people.
+    /// The sum of another field, in a human-readable unit.
     Human(&'static str),
 }
 
@@ -45,7 +45,7 @@ use Source::{First, Fixed, Human, Largest, Percent, Proxy, Ratio, Servers, Small
 
 const NO_REPLICATION_ID: &str = "0000000000000000000000000000000000000000";
 
-/// The period of a server's timer, per second. Some tools compute with it.
+/// How often the timer of a server runs per second. Some tools compute with this value.
 const HZ: &str = "10";
 
 pub(super) const SERVER: &[Field] = &[

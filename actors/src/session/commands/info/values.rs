@@ -70,7 +70,7 @@ impl<'a> Values<'a> {
         self.shared.sum(of).to_string()
     }
 
-    /// Primaries that have not answered. Their values are missing in the sums.
+    /// The number of primaries that have not answered. Their values are missing in the sums.
     pub(super) fn servers_missing(&self) -> usize {
         self.servers.saturating_sub(self.answers.len())
     }
@@ -123,12 +123,12 @@ impl<'a> Values<'a> {
     }
 }
 
-/// 0 if `whole` is 0.
+/// The quotient of `part` and `whole`; 0 if `whole` is 0.
 fn ratio(part: i64, whole: i64) -> f64 {
     if whole == 0 { 0.0 } else { part as f64 / whole as f64 }
 }
 
-/// A number of bytes as Redis shows it to people.
+/// A number of bytes in the human-readable format of Redis.
 pub(super) fn human(bytes: i64) -> String {
     if bytes < 1024 {
         return format!("{bytes}B");

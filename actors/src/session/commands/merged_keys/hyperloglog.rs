@@ -45,7 +45,8 @@ pub(super) async fn count(
     Ok(())
 }
 
-/// Adds the registers of a HyperLogLog to a union: the larger value counts. `None` if it is invalid.
+/// Adds the registers of a HyperLogLog to a union: the larger value counts. `None` if `text` is not a valid
+/// HyperLogLog.
 fn add(union: &mut [u8], text: &[u8]) -> Option<()> {
     let (header, registers) = text.split_at_checked(HEADER_BYTES)?;
     match header.strip_prefix(b"HYLL")?.first()? {

@@ -46,7 +46,7 @@ fn combined(name: &str, mut merged: Members, members: Members) -> Members {
     merged
 }
 
-/// `[LIMIT limit]`; 0 is no limit.
+/// Parses `[LIMIT limit]`, where 0 means no limit.
 fn limit(options: &Words) -> Merged<usize> {
     match options {
         [] => Ok(usize::MAX),

@@ -10,7 +10,7 @@ use resp::value::Value;
 use super::{Failure, Merged, Source, Words, parse_integer};
 use crate::session::reply_writer::ReplyWriter;
 
-/// The text of Redis.
+/// The error of Redis for a weight that is not a number.
 const NOT_A_NUMBER: &str = "ERR One or more scores can't be converted into double";
 
 #[derive(Debug, Default)]
@@ -49,7 +49,7 @@ impl<'a> Options<'a> {
         self.by.filter(|pattern| pattern.contains(&b'*'))
     }
 
-    /// As in Redis: a negative count is no limit.
+    /// Applies LIMIT. As in Redis, a negative count means no limit.
     fn limited<T>(&self, elements: Vec<T>) -> Vec<T> {
         let Some((start, count)) = self.limit else { return elements };
         let start = usize::try_from(start).unwrap_or(0);
@@ -171,7 +171,7 @@ async fn lookup(
     Ok(values)
 }
 
-/// Sorts elements by their values. `None` if one of them should be a number and is not.
+/// Sorts elements by their values. `None` if a value should be a number and is not.
 fn sorted(
     elements: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     is_alpha: bool,

@@ -22,7 +22,7 @@ enum Aggregate {
 
 #[derive(Debug, Default, PartialEq)]
 struct Options {
-    /// One per key, or none.
+    /// One weight per key, or none at all.
     weights: Vec<f64>,
     aggregate: Aggregate,
     with_scores: bool,
@@ -66,7 +66,7 @@ fn number(text: &[u8]) -> Option<f64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// As Redis: the sum or the product of opposite infinities is 0.
+/// Replaces NaN by 0. As in Redis, the sum or the product of opposite infinities is 0.
 fn or_zero(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }

@@ -9,7 +9,7 @@ use crate::session::commands::{Call, OnDisconnect, parse_integer};
 use crate::session::reply_writer::ReplyWriter;
 use crate::users::acl_log::AclEntry;
 
-/// The number of entries if the request has none, as in Redis.
+/// The number of entries if the request has no count, as in Redis.
 const COUNT_DEFAULT: usize = 10;
 
 pub(super) fn log(call: &mut Call<'_>) {

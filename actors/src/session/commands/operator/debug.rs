@@ -14,9 +14,10 @@ enum Target {
     AllServers,
     /// To the server of its key, the first argument after the subcommand.
     Key,
-    /// As `Key`, but all arguments are keys.
+    /// Like `Key`, but all arguments are keys.
     Keys,
-    /// To the only server: it would create keys in slots of others.
+    /// To the only server. With several servers, the subcommand would create keys in the slots of other
+    /// servers.
     OneServer,
 }
 

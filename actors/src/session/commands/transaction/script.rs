@@ -21,7 +21,8 @@ pub(in crate::session::commands) fn script(call: &mut Call<'_>) {
     queue.keys = commands.request_keys(call.args).into_iter().collect();
     queue.effect = commands.effect(call.args);
     queue.script_user = call.client.script_user();
-    // Without memory, Redis 7.0 refuses to queue any script. In a cluster, MULTI distinguishes redirections from the errors of scripts.
+    // When it is out of memory, Redis 7.0 refuses to queue any script, so the script is sent without MULTI. A
+    // cluster still needs MULTI, which distinguishes redirections from the errors of scripts.
     queue.is_bare = !call.worker.servers.is_cluster;
     call.report_untracked(&queue.keys.names);
     let servers = call.servers();

@@ -4,8 +4,9 @@
 //! reserve all slots ─► each server: MULTI ─► each server: its requests ─► all queued? ─► each server: EXEC ─► join
 //! ```
 //!
-//! Until the first EXEC, a failure closes all connections, and nothing is executed. Requests without keys belong to the
-//! last part. If it publishes, it runs after the others, so that subscribers find the data.
+//! Until the first EXEC, a failure closes all connections, and nothing is executed. Requests without keys
+//! belong to the last part. If the transaction publishes, the last part runs after the others, so that
+//! subscribers find the data.
 //!
 //! Bounds: one connection for each server of the transaction, and one time limit for each step.
 
@@ -39,7 +40,7 @@ struct Source {
 
 /// Why a part has no replies.
 enum PartFailure {
-    /// The server has not executed it. With its reply.
+    /// The server has not executed the part. Contains the reply of the server.
     Refused(Bytes),
     /// The part may have been executed.
     Lost(RequestFailure),
@@ -71,7 +72,8 @@ pub(super) async fn execute(
     {
         return refused(discarded(&refusal));
     }
-    let last = conns.split_off(conns.len() - usize::from(!queue.published.is_empty()));
+    let publishes = !queue.published.is_empty();
+    let last = conns.split_off(conns.len() - usize::from(publishes));
     let mut results = commit(servers, conns, queue.effect.is_write()).await;
     if results.iter().all(|result| result.replies.is_ok()) {
         results.extend(commit(servers, last, queue.effect.is_write()).await);
@@ -95,7 +97,8 @@ pub(super) async fn execute(
     }))
 }
 
-/// `None`: a request cannot be split, and its keys are on several servers.
+/// Divides the queued requests into one part for each reservation, and returns the source of each reply.
+/// `None` if the keys of a request are on several servers and it cannot be split.
 fn divide(
     servers: &Servers,
     reservations: &[Reservation],
@@ -263,7 +266,8 @@ fn join(
     let mut answer = Vec::new();
     resp::encode::array_header(&mut answer, sources.len());
     for (Source { parts, merge }, shape) in sources.into_iter().zip(shapes) {
-        // ORDER: each part gives its reply, also if another one has failed.
+        // ORDER: each part gives its reply, also if another part has failed. Otherwise later requests would
+        // get the wrong replies.
         let replies: Vec<_> =
             parts.iter().filter_map(|part| Some(results.get_mut(*part)?.next(shape))).collect();
         match (replies.into_iter().collect::<Result<Vec<Bytes>, PartError>>(), merge) {

@@ -31,7 +31,7 @@ pub(super) async fn run_first(steps: Vec<(usize, LocalReply, bool)>) -> Vec<(usi
     locals
 }
 
-/// Runs a step of the proxy, in the database that the transaction has selected before it.
+/// Runs a step of the proxy, in the database that the transaction has selected before this step.
 pub(super) fn answer_step(call: &mut Call<'_>, step: &LocalStep) -> LocalReply {
     let worker = call.worker;
     let links = call.links;
@@ -62,13 +62,14 @@ pub(super) fn answer_step(call: &mut Call<'_>, step: &LocalStep) -> LocalReply {
 
 /// What the proxy changes about the replies of a server.
 pub(super) struct Changes<'q> {
-    /// Its own replies, by their positions in the transaction.
+    /// The replies of the proxy, by their positions in the transaction.
     pub(super) locals: Vec<(usize, LocalReply)>,
-    /// The replies to PUBLISH, by their positions among those of the server.
+    /// The numbers of receivers that replace the replies to PUBLISH, by their positions among the replies of
+    /// the server.
     pub(super) receivers: Vec<(usize, usize)>,
     /// The shapes of the server's replies, if they must be converted to RESP3.
     pub(super) shapes: &'q [&'static ReplyShape],
-    /// The replies with values that may be compressed, by their positions among those of the server.
+    /// The replies with values that may be compressed, by their positions among the replies of the server.
     pub(super) compressed: (Option<Rc<ValueCodec>>, &'q [(usize, ReadValues)]),
 }
 

@@ -63,7 +63,7 @@ async fn add_watched(
         within(servers.reply_timeout(), answered).await.map_err(|error| failed(&error))
     };
     let mut answer = match watch(&mut conn).await {
-        // Nothing is watched yet, so it can be repeated like any read.
+        // Nothing is watched yet, so WATCH can be repeated like any read.
         Err(RequestFailure::BackendLost) if is_first => {
             // ORDER: a change of the slot may wait for the old reservation.
             drop(conn);
@@ -86,10 +86,10 @@ async fn add_watched(
     }
     let recalled = conn.reservation.recalled(Recall::Finish);
     *watched.borrow_mut() = Watched::Keys { conn: Box::new(conn), keys: shortened(servers, keys) };
-    // Weak, because the keys contain the reservation for which the task waits.
+    // The task holds a weak reference, because the watched keys contain the reservation for which it waits.
     let watched = Rc::downgrade(watched);
     net::spawn(async move {
-        // False if the connection is not used any more.
+        // `recalled` returns false if the connection is not used any more.
         if recalled.await
             && let Some(watched) = watched.upgrade()
             && matches!(*watched.borrow(), Watched::Keys { .. })
@@ -113,7 +113,8 @@ pub(super) async fn cover(
     }
     let mut all = old.clone();
     all.append(servers.mode().database, keys);
-    // The new reservation would wait for a change of the slots, which waits for the old one.
+    // The new reservation would wait for a change of the slots, which waits for the old reservation. So the
+    // wait also ends when the old one is recalled.
     let recalled = conn.reservation.recalled(Recall::Finish);
     let reservation = tokio::select! {
         reservation = reserve(servers, &all) => reservation?,

@@ -18,7 +18,7 @@ use crate::session::reply_writer::ReplyWriter;
 /// How many keys of other slots the servers may return before they are scanned.
 const DRAWS_MAX: usize = 32;
 
-/// The requests for the scan of one server, and the keys of each.
+/// The most SCAN requests to one server. Each has [`SCAN_COUNT`] as its COUNT.
 const SCANS_MAX: usize = 1000;
 const SCAN_COUNT: usize = 1000;
 
@@ -64,7 +64,7 @@ async fn draw(servers: &Servers, list: &ServerList) -> Result<Option<Vec<u8>>, F
                 Some(key) => return Ok(Some(key)),
                 None => *size = 0,
             },
-            // Its keys have expired or were deleted meanwhile.
+            // The keys of this server have expired or were deleted meanwhile.
             None => *size = 0,
         }
     }

@@ -13,9 +13,9 @@
 //! The number of a server is its place in the sorted list. If this list changes, the current pass may skip
 //! servers, and the next one does not.
 //!
-//! Some clients read the cursor as a floating-point number, which is exact up to 2^53. The cursor of a
-//! server is less than the size of its hash table. So the number stays below that with up to 16 servers
-//! that have a billion keys each. The nodes of a Redis Cluster have longer cursors, see `rounding`.
+//! Some clients read the cursor as a floating-point number, which is exact up to 2^53. The cursor of a server
+//! is less than the size of its hash table. So the whole cursor stays below 2^53 with up to 16 servers that
+//! have a billion keys each. The nodes of a Redis Cluster have longer cursors, see `rounding`.
 //!
 //! Pure. All proxies with the same slots understand the same cursors.
 
@@ -28,10 +28,10 @@ const PASSES_MAX: u64 = 4;
 /// The bits of the digest of the slot table.
 const DIGEST_BITS: u32 = 14;
 
-/// The bits of the number of the server, after one bit that selects between them.
+/// The two possible widths of the number of the server, in bits. The lowest bit of the cursor selects one.
 const SERVER_BITS: [u32; 2] = [4, 12];
 
-/// Clients may read the cursor as a signed number.
+/// The bits of a cursor. One of 64 is left out, because clients may read the cursor as a signed number.
 const CURSOR_BITS: u32 = 63;
 
 /// The bits that a floating-point number stores exactly.
@@ -96,7 +96,7 @@ impl Table {
 }
 
 impl Position {
-    /// The position of a cursor. Any number has one.
+    /// The position that a cursor encodes. Every number is a valid cursor.
     pub(super) fn at(cursor: u64, table: Table) -> Self {
         let migrating = u64::from(table.is_migrating);
         if cursor == 0 {

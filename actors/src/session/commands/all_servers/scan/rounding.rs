@@ -9,14 +9,15 @@
 //! reply:    └── these keys ──────────┘└─ with the next call
 //! ```
 //!
-//! Bounds: at most [`ROUNDED_BITS_MAX`] bits are removed, so a call reads about as many buckets as these can count.
+//! Bounds: at most [`ROUNDED_BITS_MAX`] bits are removed, so a call reads about as many buckets as the
+//! removed bits can count.
 
 use routing::BackendAddr;
 
 use super::{Failure, Page, Scan};
 use crate::servers::Servers;
 
-/// Longer cursors stay as they are.
+/// The most bits that are removed from a cursor. A cursor that would have to lose more stays as it is.
 const ROUNDED_BITS_MAX: u32 = 14;
 
 /// Reads keys from `start` on, up to a cursor that has at most this number of bits.

@@ -25,7 +25,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 pub(super) struct Offsets {
     is_primary: bool,
     own: u64,
-    /// Only replicas that have received their snapshot.
+    /// The offsets of the replicas that have received their snapshot.
     replicas: Vec<u64>,
 }
 
@@ -69,7 +69,8 @@ pub(super) async fn wait(
 ) -> Result<Counts, Failure> {
     let wanted = offsets.own;
     let started = Instant::now();
-    // ORDER: after the offset was read. The request for acknowledgements has an offset itself.
+    // ORDER: WAIT is sent after the offset was read, because its request for acknowledgements has an offset
+    // itself.
     let mut blocked = pin!(Goal { replicas: i32::MAX.into(), ..goal }.ask(servers, server, None));
     let mut has_ended = false;
     loop {
