@@ -13,11 +13,12 @@
 //! | `ConnectFinished` | its own attempt | requests are sent, or the next attempt is scheduled   |
 //! | `Tick`            | RouterActor     | deadlines, keepalive, the next attempt to connect     |
 //!
-//! Supervision: the router starts it on first use; it runs as long as its worker. When the
-//! connection is lost, requests that were written fail, except reads of a replica, which are sent to
-//! the primary. Requests that were not written are sent on the next connection. If a lost primary has a successor, these
-//! and its reads return to the router instead ([`returning`]). A connection that may lead to a
-//! former primary (`backend_conn/demotions.rs`) finishes its requests in flight and is replaced; new ones wait.
+//! Supervision: the router starts the actor on first use, and it runs as long as its worker. When the
+//! connection is lost, requests that were written fail, except reads of a replica, which are sent to the
+//! primary. Requests that were not written are sent on the next connection. If a lost primary has a
+//! successor, the unwritten requests and the written reads return to the router instead ([`returning`]). A
+//! connection that may lead to a former primary (`backend_conn/demotions.rs`) finishes its requests in flight
+//! and is replaced; new ones wait.
 //!
 //! Bounds: `backend_max_pipeline` requests in flight, `backend_waiting_bytes_max` unwritten bytes,
 //! and a budget of expected reply bytes ([`admission`]). Beyond these limits, up to
@@ -163,7 +164,7 @@ pub struct BackendConnActor {
     refusal: Option<Box<str>>,
     /// When the last attempt to connect began.
     attempted: Instant,
-    /// How often the expected primaries had changed by then.
+    /// How often the expected primaries had changed when the last attempt to connect began.
     primary_changes: u64,
     /// The connection is replaced as soon as it has no requests in flight.
     is_outdated: bool,
@@ -241,8 +242,8 @@ impl Actor for BackendConnActor {
     }
 }
 
-/// Writes, queues or refuses all batches from the router. Handlers call it if their message must not overtake earlier
-/// requests.
+/// Writes, queues or refuses all batches from the router. Handlers call this function if their message must
+/// not overtake earlier requests.
 fn take_batches(conn: &mut BackendConnActor) {
     let mut batches = std::mem::take(&mut conn.taken);
     conn.batches.take(&mut batches);
@@ -299,7 +300,8 @@ impl Handler<CloseConn> for BackendConnActor {
                     "backend" => %self.status.target.addr, "worker" => self.worker.index,
                     "requests" => self.in_flight.len());
             }
-            // These may have been executed, unlike the requests that `fail_everything` refuses.
+            // The written requests may have been executed, unlike the requests that `fail_everything`
+            // refuses.
             self.fail_written(RequestFailure::BackendLost);
         }
         self.fail_everything();
@@ -327,7 +329,7 @@ impl Handler<Tick> for BackendConnActor {
         let is_unresponsive = late_ms >= UNRESPONSIVE_MS;
         self.status.is_unresponsive.set(is_unresponsive);
         if is_unresponsive {
-            // The dashboard may still reach it.
+            // The dashboard may still reach the server, so this proxy has to report the problem.
             self.note_refusal(status::UNRESPONSIVE);
             suspect_slots(&self.worker);
         }
@@ -437,7 +439,7 @@ impl BackendConnActor {
         }
         let has_scripts = self.worker.servers.is_cluster
             && batch.requests.iter().any(|request| request.is_script);
-        // ORDER: it may send a request, which must not follow ASKING or CLIENT CACHING.
+        // ORDER: `uses_transactions` may send a request, which must not follow ASKING or CLIENT CACHING.
         let has_transactions = has_scripts && uses_transactions(self);
         match batch.before {
             Before::Nothing => {}

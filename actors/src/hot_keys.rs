@@ -54,7 +54,7 @@ impl HotKeys {
         }
     }
 
-    /// Changes the recording, which may be none.
+    /// Runs a function on the current recording, which is `None` if there is no recording.
     pub(crate) fn with_recording<T>(&self, run: impl FnOnce(&mut Option<Recording>) -> T) -> T {
         run(&mut self.state().recording)
     }

@@ -21,9 +21,9 @@
 //! | shared state     | [`worker`], which holds [`client`], [`server_state`], [`users`], [`redirects`] and the others |
 //! | basics           | [`message`], `io`, and the counters of [`stats`]                                             |
 //!
-//! Bounds: a session accepts requests only while its window has room (`session::window`), so the sum
-//! of all windows bounds the number of messages, and the mailboxes need no limit of their own. Every
-//! wait has a deadline, checked by the ticks of [`supervisor`] and [`backend_conn`].
+//! Bounds: a session accepts requests only while its window has room (`client::window`), so the sum of all
+//! windows bounds the number of messages, and the mailboxes need no limit of their own. Every wait has a
+//! deadline, checked by the ticks of [`supervisor`] and [`backend_conn`].
 
 pub mod audit;
 pub mod auth;

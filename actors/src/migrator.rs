@@ -22,7 +22,7 @@
 //! |---------------|----------------------------------------------------------|
 //! | `queues.rs`   | the order of requests for each key                       |
 //! | `lane.rs`     | which keys a source moves next                           |
-//! | `turns.rs`    | prevents servers from moving keys in a cycle             |
+//! | `server_state/turns.rs` | prevents servers from moving keys in a cycle   |
 //! | `wire.rs`     | encodes commands for sources and decodes their replies   |
 //! | `source.rs`   | sends commands to sources and handles the replies        |
 //! | `target.rs`   | checks that a target can receive keys without loss       |
@@ -65,13 +65,13 @@ use wire::MoveMethod;
 pub(crate) use messages::{DrainSlots, ForwardFor, MoveKeys, MoveRequest, Side, SlotsDrained};
 pub(crate) use migration::Migration;
 
-/// Released keys that each worker remembers.
+/// The most released keys that each worker remembers.
 const RELEASED_KEYS_MAX: usize = 32 * 1024;
 
 /// Longer keys are not remembered.
 const REMEMBERED_KEY_BYTES_MAX: usize = 256;
 
-/// Every so many ticks, sessions are notified that their requests still wait.
+/// The number of ticks between two notices to a session that its requests still wait.
 const TICKS_PER_NOTICE: u32 = 20;
 
 /// A request that waits for its keys.
@@ -85,9 +85,9 @@ struct Waiting {
     migration: Arc<Migration>,
     method: MoveMethod,
     entered_ms: u64,
-    /// How often it was sent to the source for execution.
+    /// How often the request was sent to the source for execution.
     tries: u32,
-    /// The source executes it now, or a retry is scheduled.
+    /// The source executes the request now, or a retry is scheduled.
     is_executing: bool,
 }
 
@@ -308,7 +308,7 @@ impl MigratorActor {
         }
     }
 
-    /// INVARIANT N-1: the source has released every key of the request.
+    /// Sends a request to the target. INVARIANT N-1: the source has released every key of the request.
     fn forward_to_target(&self, waiting: Waiting) {
         let Waiting { reply_to, mode, frame: data, request, migration, .. } = waiting;
         let before = if mode.is_marked { Before::Caching } else { Before::Nothing };

@@ -64,7 +64,7 @@ pub struct ProxyOverview {
     pub clients_closed_by_limits_total: u64,
     /// Values that were compressed since the start.
     pub compressed_values_total: u64,
-    /// The bytes that this has saved.
+    /// The bytes that compression has saved since the start.
     pub compression_saved_bytes_total: u64,
     /// Failed authentications since the start.
     pub wrong_passwords_total: u64,
@@ -112,7 +112,7 @@ pub struct ProxyOverview {
 /// The number of calls of a command.
 #[derive(Clone, Debug, Serialize)]
 pub struct CommandCalls {
-    /// Its full name in lower case.
+    /// The full name of the command, in lower case.
     pub command: String,
     /// Requests since the start.
     pub calls: u64,
@@ -126,7 +126,7 @@ struct WorkerActors {
     needs_room: AtomicBool,
 }
 
-/// All workers of the proxy. See the module.
+/// A handle with which any thread can ask all workers of the proxy.
 #[derive(Clone)]
 pub struct Workers {
     shared: Arc<Shared>,
@@ -171,7 +171,8 @@ impl Workers {
         }
     }
 
-    /// The memory limit is exceeded, and any worker may have the client to close.
+    /// Asks all workers to free memory after the limit was exceeded. Any of them may have the client to
+    /// close.
     #[expect(clippy::disallowed_methods, reason = "BOUND: one message per worker at a time")]
     pub(crate) fn make_room(&self) {
         for actors in self.actors.iter().filter_map(OnceLock::get) {
@@ -181,7 +182,7 @@ impl Workers {
         }
     }
 
-    /// A worker has received its [`MakeRoom`].
+    /// Notes that a worker has received its [`MakeRoom`].
     pub(crate) fn note_room_made(&self, index: usize) {
         if let Some(actors) = self.actors.get(index).and_then(OnceLock::get) {
             actors.needs_room.store(false, Ordering::Relaxed);

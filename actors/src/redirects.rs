@@ -1,8 +1,8 @@
 //! What all workers know about the servers, besides the slot table.
 //!
-//! The nodes of a cluster decide which of them has which slots, and redirect requests for others. The
-//! connections follow these redirections (`backend_conn/redirection.rs`) and report that the slot table may
-//! be outdated. The crate `discovery` then queries the cluster. Other servers only report with
+//! The nodes of a cluster decide which of them has which slots, and redirect requests for slots that they do
+//! not have. The connections follow these redirections (`backend_conn/redirection.rs`) and report that the
+//! slot table may be outdated. The crate `discovery` then queries the cluster. Other servers only report with
 //! READONLY that they are the wrong ones (`backend_conn/demotions.rs`).
 //!
 //! Bounds: the nodes of one cluster.
@@ -28,7 +28,7 @@ const SURVEY_AGE_MAX: Duration = Duration::from_secs(1);
 /// What all workers know about the nodes of a cluster and about demoted primaries.
 #[derive(Debug, Default)]
 pub struct Redirects {
-    /// The slot table may be outdated.
+    /// Notified when the slot table may be outdated.
     suspicion: Notify,
     nodes: RwLock<Arc<[BackendAddr]>>,
     /// The primaries by their ids, also those without slots.
@@ -49,7 +49,7 @@ pub struct Redirects {
 }
 
 impl Redirects {
-    /// Returns when the slot table may be outdated.
+    /// Waits until the slot table may be outdated.
     pub async fn suspected(&self) {
         self.suspicion.notified().await;
     }
@@ -80,7 +80,7 @@ impl Redirects {
         (made.elapsed() < SURVEY_AGE_MAX).then(|| list.clone())
     }
 
-    /// Records that a node has refused a survey. Returns whether it is the first one.
+    /// Records that a node has refused a survey. Returns whether this is the first refusal.
     pub(crate) fn is_first_refusal(&self) -> bool {
         !self.has_refused_survey.swap(true, Ordering::Relaxed)
     }

@@ -14,9 +14,10 @@
 //! reserves all slots, and ends when one of them gets another server. The replica then connects again and
 //! loads a new snapshot.
 //!
-//! Bounds: [`PIPE_BYTES`] towards the client, and per server one command or element and [`READ_BYTES`]. A primary whose
-//! data is not read keeps it, so its output limit for replicas applies. All waits up to the end of the snapshot have
-//! a deadline. After it, a server may have nothing to send, and the replica may load the snapshot for any time.
+//! Bounds: [`PIPE_BYTES`] towards the client, and per server one command or element and [`READ_BYTES`]. A
+//! primary whose data is not read keeps it, so its output limit for replicas applies. All waits up to the end
+//! of the snapshot have a deadline. After the snapshot, a server may have nothing to send, and the replica
+//! may load the snapshot for any time.
 
 mod merge;
 mod own_keys;
@@ -93,7 +94,7 @@ enum End {
     Conflict(#[from] Conflict),
 }
 
-/// Starts the task for a client. Returns the connection to it.
+/// Starts the replication task for a client. Returns the connection to the task.
 pub(crate) fn start(servers: Servers, log: Logger) -> DuplexStream {
     let (client, pipe) = tokio::io::duplex(PIPE_BYTES);
     net::spawn(async move {
@@ -112,7 +113,7 @@ async fn run(servers: &Servers, pipe: DuplexStream, log: &Logger) -> End {
     };
     tokio::select! {
         end = replicate(servers, &wanted, &mut writer, log) => end,
-        // Such as REPLCONF ACK.
+        // Further requests of the replica, such as REPLCONF ACK, need no answer.
         () = requests.discard() => End::Client,
     }
 }
@@ -340,11 +341,11 @@ async fn send_commands(
     let mut flushed_since = None;
     loop {
         // A command can end the wait of other servers.
-        let mut is_any = true;
-        while is_any {
-            is_any = false;
+        let mut has_added = true;
+        while has_added {
+            has_added = false;
             for (index, source) in sources.iter_mut().enumerate() {
-                is_any |= source.add_commands(index, &mut merge, &mut out)?;
+                has_added |= source.add_commands(index, &mut merge, &mut out)?;
             }
         }
         if !out.is_empty() {

@@ -32,10 +32,11 @@
 //! Bounds: at most three connections per backend of the table, role, database and protocol version. The
 //! windows of the sessions bound the requests in flight; `parking` bounds the parked ones.
 //!
-//! Invariants: R-1 requests of a batch that use the same connection keep their order; the parts of a
-//! split request take its place. R-2 a part has only keys of slots with the same assignment. It is
-//! checked again when a replica does not serve the part (`retry`). R-3 a write is never sent to a
-//! replica. R-4 no request is sent after the lease of the slots has expired (`worker::Lease`).
+//! Invariants: R-1 the requests of a batch that use the same connection keep their order; the parts of a
+//! split request take its place. R-2 a part of a split request has only keys of slots with the same
+//! assignment. This is checked again when a replica does not serve the part (`retry`). R-3 a write is never
+//! sent to a replica. R-4 no request is sent after the lease of the slots has expired (`worker::Lease`),
+//! because the slots may have other servers by then.
 
 mod backends;
 mod batch;
@@ -90,8 +91,8 @@ use server_list::publish_table;
 use slot_load::SlotLoad;
 use tracking::connect_broadcasting;
 
-/// Every so many ticks, sessions are notified that their requests are still parked. Otherwise they
-/// would be closed because of lost replies.
+/// The number of ticks between two notices to a session that its requests are still parked. Without these
+/// notices, the session would be closed because of lost replies.
 const TICKS_PER_NOTICE: u32 = 20;
 
 /// This worker connects to every backend, also to unused ones, so that the proxy detects backends

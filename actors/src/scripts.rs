@@ -11,7 +11,7 @@
 //!                     └── a connection to the server was lost, or it has replied NOSCRIPT: no longer
 //! ```
 //!
-//! Other requests have no part in this.
+//! Other requests are not affected.
 //!
 //! Bounds: [`SCRIPTS_BYTES_MAX`] for the scripts; the oldest ones are dropped, those of EVAL first.
 //! [`LOADED_MAX`] entries per
@@ -28,13 +28,14 @@ use sha1::{Digest as _, Sha1};
 
 use crate::stats::slow_log::BackendId;
 
-/// The bytes of all scripts that the proxy keeps.
+/// The most bytes of all scripts that the proxy keeps.
 const SCRIPTS_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The number of scripts that only came with EVAL.
+/// The most scripts that are kept although they only came with EVAL.
 const EVALUATED_MAX: usize = 4096;
-/// A worker recognizes so many scripts without their digests, up to this size.
+/// The number of recent scripts that a worker recognizes without computing their digests.
 const RECENT_MAX: usize = 16;
+/// The size of the largest script that is kept among the recent ones.
 const RECENT_BYTES_MAX: usize = 64 * 1024;
 /// The number of entries about scripts on servers. At the limit, all are dropped: the scripts are then
 /// sent once more.
@@ -268,12 +269,12 @@ impl LoadedScripts {
         Some(Known::Missing(script))
     }
 
-    /// A connection to the server was lost.
+    /// Forgets which scripts a server has, for example after a connection to it was lost.
     pub(crate) fn forget(&self, server: BackendId) {
         self.loaded.borrow_mut().retain(|(known, ..)| *known != server);
     }
 
-    /// The server has replied NOSCRIPT: its scripts may have been removed.
+    /// Notes that a server has replied NOSCRIPT, so its scripts may have been removed.
     pub(crate) fn note_missing(&self, server: BackendId, now_ms: u64) {
         if now_ms >= self.noted_ms.get() + NOTE_PERIOD_MS {
             self.noted_ms.set(now_ms);

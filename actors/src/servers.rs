@@ -67,7 +67,8 @@ pub(crate) use crate::server_state::slot_owners::ServerList;
 /// The pause before the router is asked again for a slot that is held.
 const HELD_PAUSE: Duration = Duration::from_millis(5);
 
-/// How long to wait for a slot that is held, for example while it gets another server. `failover_hold` is added to it.
+/// How long to wait for a slot that is held, for example while it gets another server. `failover_hold` is
+/// added to this time.
 const HELD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pause before a request that a node of a Redis Cluster has refused is sent again.
@@ -76,7 +77,8 @@ const REDIRECTED_PAUSE: Duration = Duration::from_millis(100);
 /// The errors of a replica for requests without keys, which it does not redirect.
 const REPLICA_ERRORS: [&[u8]; 2] = [b"-READONLY ", b"-ERR WAIT cannot be used with replica"];
 
-/// How many such pauses a request waits for the new primary after one of these errors.
+/// How many times a request waits [`REDIRECTED_PAUSE`] for the new primary after one of the
+/// [`REPLICA_ERRORS`].
 const FAILOVER_TRIES_MAX: usize = 30;
 
 /// How often a redirected request is sent.
@@ -255,8 +257,8 @@ impl Servers {
             .unwrap_or_default()
     }
 
-    /// Whether a node of a Redis Cluster has refused a request because another one has its slot. Then waits for
-    /// a moment, in which the slots are queried.
+    /// Whether a node of a Redis Cluster has refused a request because another one has its slot. If so, waits
+    /// for a moment, in which the slots are queried.
     pub(crate) async fn is_redirected(&self, reply: &[u8]) -> bool {
         let refusal = reply.strip_prefix(DISCARDED).or_else(|| reply.strip_prefix(b"-"));
         let is_redirected = self.worker.servers.is_cluster
@@ -392,7 +394,7 @@ impl Servers {
             may_split,
         };
         let reservations = self.until_not_held(reserve).await?;
-        // INVARIANT R-8.
+        // INVARIANT R-8: a request is not sent if its client has given up while it was held.
         if self.client.as_ref().is_some_and(|client| client.has_given_up(since_ms)) {
             self.worker.counters.abandoned_requests_total.add(1);
             return Err(RequestFailure::HeldTooLong);

@@ -45,9 +45,9 @@ pub fn add_client(
 /// Gates that one held reply fills.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SmallGates {
-    /// They behave like full gates of the usual size.
+    /// The gates behave like full gates of the usual size.
     Correct,
-    /// A defect: they discard further replies (I-7).
+    /// A defect: the gates discard further replies (I-7).
     Discarding,
 }
 

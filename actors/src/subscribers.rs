@@ -14,8 +14,9 @@
 //! Proxies do not all switch a slot at the same moment. So before a server gets its first slots, each proxy
 //! subscribes there ([`Subscribers::expect`]).
 //!
-//! A client receives messages from the moment on at which all reachable servers have confirmed its
-//! subscription. If it may have missed one, it is closed (`gap`). [`totals`] counts the subscriptions of all workers, for PUBLISH and PUBSUB.
+//! A client receives messages as soon as all reachable servers have confirmed its subscription. If the client
+//! may have missed a message, it is closed (`gap`). [`totals`] counts the subscriptions of all workers, for
+//! PUBLISH and PUBSUB.
 //!
 //! Bounds: one connection per server, and for a moment a second one. Each session limits its topics, and the bytes that its client has
 //! not read yet.
@@ -92,7 +93,7 @@ struct Audience {
 /// The subscription of one client to one topic.
 struct Subscription {
     reply_to: ReplyTo,
-    /// Receives messages.
+    /// The client receives the messages of the topic.
     is_active: bool,
     /// Receives the messages instead of the session while the client changes to another process.
     tap: Option<Tap>,
@@ -112,7 +113,8 @@ impl Subscribers {
         })
     }
 
-    /// Subscribes on servers that are about to get slots. Returns a confirmation for each that was not subscribed.
+    /// Subscribes on servers that are about to get slots. Returns a confirmation for each server that had no
+    /// subscriptions yet.
     pub(crate) fn expect(self: &Rc<Self>, servers: &[BackendAddr]) -> Vec<Confirmation> {
         let known = self.servers(false);
         self.worker.servers.slot_owners.expect(servers);
@@ -253,7 +255,8 @@ impl Subscribers {
         !state.is_following
     }
 
-    /// Adds a client to topics without messages, and returns when the servers have confirmed them.
+    /// Adds a client to topics, and returns when the servers have confirmed them. Until then, the client
+    /// receives no messages of new topics.
     ///
     /// # Errors
     /// A server refuses a topic.
@@ -300,7 +303,7 @@ impl Subscribers {
         Ok(())
     }
 
-    /// Waits for slow servers. One that recovers may execute a PUBLISH before the subscription.
+    /// Waits for slow servers. A server that recovers may execute a PUBLISH before the subscription.
     async fn await_late(self: Rc<Self>, client: u64, topics: Vec<Topic>, late: Vec<Confirmation>) {
         for confirmation in late {
             // An error: the connection has ended, which is a gap for all clients, or its server has been replaced.

@@ -127,7 +127,7 @@ struct Client {
 enum Link {
     Session(SessionAddr),
     Idle(Box<IdleClient>),
-    /// It has disconnected.
+    /// The client has disconnected.
     Ended,
 }
 
@@ -151,7 +151,7 @@ pub struct SupervisorActor {
     cpu: CpuMeter,
     is_draining: bool,
     successor: Option<ClientReceiver>,
-    /// Wait for the end of the last session.
+    /// The callers that wait for the end of the last session.
     drained: Vec<oneshot::Sender<()>>,
 }
 
@@ -401,7 +401,7 @@ impl SupervisorActor {
         self.worker.shared.hot_keys.add(self.worker.index, &found);
     }
 
-    /// The session of a client. An idle one gets a new session.
+    /// The session of a client. An idle client gets a new session.
     fn session_of(&self, client: &Client) -> Option<SessionAddr> {
         let mut link = client.link.borrow_mut();
         if let Link::Session(addr) = &*link {

@@ -39,8 +39,8 @@
 //! `fill_timeout`, plus a second and the time for closing connections if primaries are switched.
 //! Queries do not wait for rounds.
 //!
-//! Invariants: T-3 between rounds, the tables of the routers are equal to this one. T-4 every round,
-//! even an aborted one, increases the epoch by one.
+//! Invariants: T-3 between rounds, the slot tables of all routers are equal to the table of the topology
+//! actor. T-4 every round of a slot update, even an aborted one, increases the epoch by one.
 
 mod begin;
 mod cut_off;
@@ -183,7 +183,7 @@ pub struct PrimarySwitch {
 #[derive(Message)]
 #[rtype(result = "Result<Filled, FillError>")]
 pub struct LockSlots {
-    /// As in [`FillSlots`].
+    /// When the connections of requests that are still in flight are closed; `None`: never.
     pub cut_off_after: Option<Duration>,
 }
 
@@ -263,7 +263,7 @@ pub struct TopologyActor {
     /// The last update is in effect, but was not saved.
     is_unsaved: bool,
     frozen: Frozen,
-    /// Ends before the first round.
+    /// The process that this one replaces. It is ended before the first round.
     predecessor: Option<Predecessor>,
     log: Logger,
 }
@@ -272,25 +272,17 @@ impl TopologyActor {
     /// Creates the actor with its first table. The routers start with the same table.
     #[must_use]
     pub fn new(table: SlotTable, timeout: Duration, log: Logger) -> Self {
-        let epoch = table.epoch();
-        let routers = Vec::new();
-        let waiting = VecDeque::new();
-        let held = Arc::default();
-        let is_filling = false;
-        let is_unsaved = false;
-        let save = None;
-        let reversing = Reversing::default();
         Self {
+            epoch: table.epoch(),
             table,
-            epoch,
-            routers,
-            is_filling,
-            held,
-            waiting,
-            reversing,
+            routers: Vec::new(),
+            is_filling: false,
+            held: Arc::default(),
+            waiting: VecDeque::new(),
+            reversing: Reversing::default(),
             timeout,
-            save,
-            is_unsaved,
+            save: None,
+            is_unsaved: false,
             frozen: Frozen::default(),
             predecessor: None,
             log,
@@ -426,11 +418,11 @@ impl TopologyActor {
             && let Some((order, answer)) = self.next_order()
         {
             // A fill without slots only ends the process that this one replaces.
-            let is_due = self.is_unsaved
+            let needs_round = self.is_unsaved
                 || (matches!(order, Order::Fill(_) | Order::Update(_))
                     && self.predecessor.is_some());
             match Plan::of(&self.table, order) {
-                Ok(plan) if plan.changes_nothing() && !is_due => {
+                Ok(plan) if plan.changes_nothing() && !needs_round => {
                     let lock = plan.lock.unwrap_or_default();
                     let epoch = self.table.epoch();
                     let held = Duration::ZERO;
@@ -454,10 +446,12 @@ impl TopologyActor {
         self.is_filling = true;
         self.epoch += 1;
         self.limit_new_round();
-        plan.limited_by.iter().for_each(|fill| self.limit_round_before(fill));
+        if let Some(fill) = &plan.limited_by {
+            self.limit_round_before(fill);
+        }
         self.held = plan.changes.iter().map(|(slot, _)| *slot).collect();
         let mut table = self.table.clone();
-        // Newer than the table's: rounds run one at a time (T-4).
+        // The epoch is newer than that of the table, because rounds run one at a time (T-4).
         let _ = table.fill(self.epoch, plan.changes.iter().cloned());
         if let Some(locks) = &plan.locks {
             table.set_locks(locks.clone());

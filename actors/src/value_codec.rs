@@ -33,7 +33,7 @@ use crate::stats::counter::Counter;
 const VALUE_TOO_LARGE: &str =
     "ERR the value is larger than `session_request_bytes_max` when it is expanded";
 
-/// The reply if all values together would.
+/// The reply if all values together would exceed the limit of a reply.
 const REPLY_TOO_LARGE: &str = "ERR the reply is larger than `session_output_bytes_max` when it is \
                                expanded, read fewer values at once";
 
@@ -73,7 +73,7 @@ impl fmt::Debug for ValueCodec {
 pub(crate) struct Change {
     /// The request to send, if it differs, with the positions of its arguments.
     pub(crate) request: Option<(Vec<u8>, Vec<Span>)>,
-    /// Whether that request has another command, and no other change.
+    /// Whether the request to send has another command, and no other change.
     pub(crate) is_replaced: bool,
     /// The values in its reply.
     pub(crate) read: Option<ReadValues>,
@@ -89,7 +89,7 @@ enum Part<'r> {
 }
 
 impl ValueCodec {
-    /// `None` without the setting.
+    /// Creates the codec of a worker. `None` if `compression` is `off`.
     pub(crate) fn new(config: &Config, counts: &Arc<CompressionCounts>) -> Option<Rc<Self>> {
         let (algorithm, threshold) = match config.compression {
             config::Compression::Off => return None,
@@ -201,7 +201,8 @@ impl ValueCodec {
                 Part::Value(element) => content(element).map_or(0, compression::expanded_len),
                 Part::Other(_) => 0,
             };
-            (largest, sum) = (largest.max(len), sum.saturating_add(len));
+            largest = largest.max(len);
+            sum = sum.saturating_add(len);
         });
         if largest > self.expanded_max && largest > reply.len() {
             return encode::error(out, VALUE_TOO_LARGE);

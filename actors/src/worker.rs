@@ -147,7 +147,7 @@ pub struct Shared {
     pub refusals: Refusals,
     /// Errors that may have ended the workers of job queues.
     pub queue_errors: QueueErrors,
-    /// How long its replicas may serve reads.
+    /// How long each replica of a Redis Cluster may serve reads.
     pub replica_leases: ReplicaLeases,
     /// The clients that have enabled tracking.
     pub(crate) tracking_clients: AtomicUsize,
@@ -183,7 +183,7 @@ impl Shared {
         self.next_client_id.load(Ordering::Relaxed)
     }
 
-    /// The next client gets this id.
+    /// Sets the id that the next client gets.
     pub fn set_next_client_id(&self, id: u64) {
         self.next_client_id.store(id, Ordering::Relaxed);
     }

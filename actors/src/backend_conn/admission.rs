@@ -13,8 +13,8 @@ use crate::message::request::ForwardBatch;
 /// waits at most for this many bytes: 34 ms on a network of 1 Gbit/s.
 const MEDIUM_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Like [`MEDIUM_BYTES_MAX`], for the other connections. It saturates a network of 10 Gbit/s with a round trip
-/// of 6 ms.
+/// Like [`MEDIUM_BYTES_MAX`], for the other connections. This limit saturates a network of 10 Gbit/s with a
+/// round trip of 6 ms.
 const LARGE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The requests in flight of a connection, and its limits.
@@ -26,7 +26,7 @@ pub(super) struct Admission {
     pub(super) reply_bytes: usize,
     /// The expected bytes of the first reply to a session.
     pub(super) first_bytes: usize,
-    /// The unwritten bytes are below their limit. The windows of the sessions do not bound them, since
+    /// The unwritten bytes are below their limit. The windows of the sessions do not bound these bytes, since
     /// sessions may end earlier.
     pub(super) is_writable: bool,
 }
@@ -50,7 +50,7 @@ impl Admission {
 }
 
 impl ForwardBatch {
-    /// The class of its requests. All have the same one.
+    /// The reply class of the batch. All its requests have the same class.
     pub(super) fn class(&self) -> ReplyClass {
         self.requests.first().map_or(ReplyClass::Small, |first| first.reply.class())
     }

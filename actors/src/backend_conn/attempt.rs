@@ -17,7 +17,8 @@ use super::{BackendConnActor, BackendRole, ConnState, ConnStatus, tracking};
 struct ConnectFinished(Result<Connected, ClientError>);
 
 impl BackendConnActor {
-    /// Whether it is time for the next attempt. The dashboard may have accepted a primary that the last one has refused.
+    /// Whether it is time for the next attempt. The dashboard may have accepted a primary that the last
+    /// attempt has refused.
     pub(super) fn may_retry(&self, now_ms: u64) -> bool {
         let is_connecting = self.retry_ms == u64::MAX;
         now_ms >= self.retry_ms
@@ -26,7 +27,8 @@ impl BackendConnActor {
     }
 
     pub(super) fn connect(&mut self, ctx: &Context<Self>) {
-        (self.attempted, self.is_outdated) = (Instant::now(), false);
+        self.attempted = Instant::now();
+        self.is_outdated = false;
         self.requests_max = self.worker.settings.config.backend_max_pipeline;
         let me = ctx.address();
         let target = self.status.target.clone();
@@ -50,7 +52,7 @@ impl Handler<ConnectFinished> for BackendConnActor {
     fn handle(&mut self, finished: ConnectFinished, ctx: &mut Self::Context) {
         let target = &self.status.target;
         match finished.0 {
-            // Its process may not have been checked, and requests are waiting to be written.
+            // The server's process may not have been checked, and requests are waiting to be written.
             Ok(_)
                 if self
                     .worker

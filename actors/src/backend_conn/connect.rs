@@ -2,9 +2,9 @@
 //! requests.
 //!
 //! The server may answer the PING with an error that describes its state, such as `MISCONF`. Such a
-//! connection is usable, and each request gets the server's own answer. A replica without the data of its primary, such
-//! as one that was just restarted, is not usable: reads go to the primary. Neither is a primary that has restarted
-//! (`expected_primaries.rs`).
+//! connection is usable, and each request gets the server's own answer. A replica without the data of its
+//! primary, such as one that was just restarted, is not usable: reads go to the primary. A primary that has
+//! restarted is not usable either (`expected_primaries.rs`).
 //!
 //! A task beside the actor connects, within one deadline. Host names are resolved at each attempt, so
 //! a backend that moved to another address is found again.
@@ -105,7 +105,7 @@ pub(super) async fn connect(
             info => check_replica(&info?)?,
         }
         if is_cluster {
-            // Otherwise it redirects all reads to its primary.
+            // Without READONLY, the replica redirects all reads to its primary.
             client.execute(&[b"READONLY"]).await?;
         }
     }

@@ -1,8 +1,8 @@
 //! Replies of a server that does not support RESP3, for clients that use it.
 //!
 //! The type of a reply in RESP3 depends on the request, so the connection keeps the shape of the reply to
-//! each request in flight. It also does this before the first handshake, because requests may wait for
-//! it. Connections for RESP2, and servers that support RESP3, need nothing of this.
+//! each request in flight. It also keeps shapes before the first handshake, because requests may wait for
+//! that handshake. Connections for RESP2, and servers that support RESP3, need no conversion.
 //!
 //! Bounds: one shape per request in flight, and a converter for the reply that is arriving.
 
@@ -74,8 +74,8 @@ impl BackendConnActor {
         if !is_converting {
             self.conversion = None;
         } else if self.conversion.is_none() {
-            // The server supported RESP3 before, so the shapes of the replies to these requests are
-            // unknown. None of them was sent.
+            // The server supported RESP3 before, so the reply shapes of the queued requests are unknown. None
+            // of these requests was sent.
             self.fail_everything();
             self.conversion = Some(Box::default());
         }

@@ -17,7 +17,8 @@ pub(crate) fn may_write(worker: &Worker, frame: &[u8]) -> bool {
     })
 }
 
-/// Whether a client could notice a second execution: of a write, and also of PUBLISH.
+/// Whether a client could notice that these requests were executed twice. That is true of writes, and also of
+/// PUBLISH.
 pub(crate) fn has_effect(worker: &Worker, frame: &[u8]) -> bool {
     any_request(worker, frame, |args| match worker.commands.effect(args) {
         Effect::Read => false,
@@ -37,7 +38,8 @@ pub(crate) fn continues_scan(worker: &Worker, frame: &[u8]) -> bool {
     })
 }
 
-/// Whether a condition holds for any request, or one cannot be parsed. GET is skipped.
+/// Whether a condition holds for any request in `frame`. Also true if a request cannot be parsed. GET is
+/// skipped.
 fn any_request(worker: &Worker, mut frame: &[u8], condition: impl Fn(&Args<'_>) -> bool) -> bool {
     if frame.starts_with(b"*2\r\n$3\r\nGET\r\n") {
         return false;

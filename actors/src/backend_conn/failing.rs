@@ -24,7 +24,7 @@ use crate::worker::Worker;
 
 /// When a connection is lost after at least this time, the next attempt to connect is made at once.
 const STABLE_AFTER_MS: u64 = 1000;
-/// All workers share the list of refusals, so a connection only updates it so often.
+/// All workers share the list of refusals, so a connection updates it at most once in this period.
 const REFUSAL_PERIOD_MS: u64 = 250;
 
 /// Requests to be sent elsewhere: reads that a replica has not served, or a redirected request.
@@ -39,6 +39,8 @@ pub(crate) struct RetryBatch {
 }
 
 impl BackendConnActor {
+    /// Closes the socket after a loss, fails or returns the written requests, and schedules the next attempt
+    /// to connect.
     pub(super) fn lose(&mut self, loss: &Loss, ctx: &Context<Self>) {
         let target = &self.status.target;
         let requests = self.in_flight.len();
@@ -69,15 +71,16 @@ impl BackendConnActor {
         }
         self.fail_written(loss.to_failure());
         if self.returns_requests() {
-            // ORDER: on the next connection, they would overtake the reads that were just returned.
+            // ORDER: on the next connection, the unwritten requests would overtake the reads that were just
+            // returned.
             send_all(self);
             self.fail_everything();
         }
         self.schedule_attempt(ctx);
     }
 
-    /// Connects at once after the first loss, and with each tick while requests are held. Otherwise they are refused until the next
-    /// attempt.
+    /// Connects at once after the first loss, and with each tick while requests are held. In all other cases,
+    /// requests are refused until the next attempt.
     pub(super) fn schedule_attempt(&mut self, ctx: &Context<Self>) {
         let now_ms = self.worker.clock.now_ms();
         let is_held = self.status.is_within_hold(now_ms);
@@ -183,6 +186,7 @@ impl BackendConnActor {
         }
     }
 
+    /// Sends a batch back to the router. A merged read goes back as one request per reader.
     #[expect(clippy::disallowed_methods, reason = "BOUND: requests hold credit of their session")]
     pub(super) fn retry(&self, batch: ForwardBatch, elsewhere: Elsewhere) {
         if batch.requests.is_empty() {
@@ -243,11 +247,13 @@ pub(super) fn check_demotion(conn: &mut BackendConnActor) {
     conn.status.is_demoted.set(demotion.is_replica);
     if conn.io.is_some() && !conn.is_outdated && demotion.is_outdated(conn.attempted) {
         conn.worker.servers.idle_conns.close_all(&target.addr);
-        (conn.is_outdated, conn.requests_max) = (true, 0);
+        conn.is_outdated = true;
+        conn.requests_max = 0;
     }
 }
 
-/// Another node of a cluster may have the slots of this backend.
+/// Marks the slot table of a cluster as possibly outdated, because another node may have the slots of a
+/// backend.
 pub(super) fn suspect_slots(worker: &Worker) {
     if worker.servers.is_cluster {
         worker.shared.redirects.suspect();

@@ -5,8 +5,11 @@
 //! ```
 //!
 //! Invariants:
-//! I-1 the reply to a write leaves only when each awaited process has the write, by its offset in the same history.
-//! I-7 above [`HELD_BYTES_MAX`], sessions hold new writes back. The replies to executed writes only have the limits of all replies.
+//! I-1 the reply to a write is sent only when the replication offset of each awaited server process shows
+//! that it has the write, in the same replication history. A failover could otherwise lose an acknowledged
+//! write.
+//! I-7 while a gate holds [`HELD_BYTES_MAX`] of replies or more, sessions hold new writes back. Replies to
+//! executed writes are only subject to the limits that apply to all replies.
 //!
 //! `gate/confirmer.rs` runs the confirmations, `gate/pace.rs` decides how they overlap, and `gate/pool.rs` has their connections.
 //!
@@ -35,12 +38,14 @@ use crate::message::client_error::RequestFailure;
 use crate::worker::memory_rank::Holder;
 use crate::worker::{BufferGauge, Worker};
 
+/// A gate is full when its waiters count this many bytes (I-7).
 const HELD_BYTES_MAX: usize = 64 << 20;
 
-/// What a larger reply counts, so that a single one does not delay the writes of other clients.
+/// The most bytes that one waiter's replies count against the limit, so that a single large reply does not
+/// delay the writes of other clients.
 const COUNTED_BYTES_MAX: usize = HELD_BYTES_MAX / 4;
 
-/// What a waiter counts besides its replies.
+/// The bytes that a waiter counts against the limit in addition to its replies.
 const WAITER_BYTES: usize = 256;
 
 /// The server that has executed writes, with the run id that it had in the set when their replies arrived.
@@ -82,6 +87,7 @@ impl Gates {
     }
 }
 
+/// The replies of one server process that wait for a confirmation, and the tasks that confirm them.
 #[derive(Default)]
 struct Gate {
     waiters: RefCell<Vec<Waiter>>,
@@ -91,7 +97,7 @@ struct Gate {
     confirmers: Cell<usize>,
     busy: Cell<usize>,
     pace: Pace,
-    /// The position that its server has told last.
+    /// The last replication position that the gate's server has reported.
     last_goal: RefCell<Option<confirmer::Position>>,
     pools: RefCell<BTreeMap<BackendAddr, Rc<Pool<Conn>>>>,
 }
@@ -118,7 +124,7 @@ impl Gate {
     }
 }
 
-/// Why the reply to a write does not leave.
+/// Why the reply to a write is not sent to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unconfirmed {
     /// The process that has executed the write has ended, or has been replaced.
@@ -128,7 +134,8 @@ pub(crate) enum Unconfirmed {
 }
 
 impl Unconfirmed {
-    /// The failure of the write. One Redis that is lost would have closed its connection.
+    /// The failure of the write. A lost primary can count as a lost connection, because a single Redis would
+    /// have closed the connection of the client.
     pub(crate) fn to_failure(self, worker: &Worker) -> RequestFailure {
         if self == Self::PrimaryLost && worker.shared.disconnects_on_failure() {
             RequestFailure::BackendLost

@@ -17,9 +17,9 @@
 //!
 //! The token of a fence is dropped when all requests before it were removed.
 //!
-//! Invariants: B-1 every request is removed exactly once, by a reply or a failure, in order. B-2 the
-//! unwritten bytes of the kept requests are exactly the contents of the output buffer. B-3 the front
-//! entry is never a fence.
+//! Invariants: B-1 every request in flight is removed exactly once, by a reply or a failure, in order. B-2
+//! after a connection is lost, the unwritten bytes of the kept requests are exactly the contents of the
+//! output buffer. B-3 the front entry of the requests in flight is never a fence.
 
 use std::collections::VecDeque;
 
@@ -103,7 +103,7 @@ pub(super) struct InFlight<S> {
     entries: VecDeque<Entry<S>>,
     requests: usize,
     bytes: usize,
-    /// The sum over the runs. A run counts until its last reply has arrived.
+    /// The sum of the expected reply bytes of all runs. A run counts until its last reply has arrived.
     reply_bytes: usize,
 }
 

@@ -7,7 +7,7 @@ use crate::message::client_error::RequestFailure;
 /// Why a connection was lost.
 #[derive(Debug)]
 pub(super) enum Loss {
-    /// The backend closed it.
+    /// The backend closed the connection.
     Closed,
     /// The socket failed.
     Io(std::io::Error),

@@ -5,9 +5,12 @@
 //!                    └─no─► sent at once, after the reads that it must not overtake
 //! ```
 //!
-//! Reads wait until the end of the turn. While [`SENT_MAX`] equal ones are in flight, they wait for a reply or the next tick.
+//! Reads wait until the end of the turn. While [`SENT_MAX`] equal reads are in flight, further ones wait for
+//! a reply or the next tick.
 //!
-//! INVARIANT B-4: a read never joins one that was sent, so the server executes it after all its requests have arrived.
+//! INVARIANT B-4: a read never joins an equal read that was already sent, so the server executes a merged
+//! read after the requests of all its readers have arrived. A client could otherwise get a value from before
+//! its request.
 //! INVARIANT B-5: the requests of a client reach the server in their order, whatever their slots. A waiting read is only
 //! overtaken by other clients' reads of one key. Every other request, and a fence, sends all waiting reads first.
 //!
@@ -45,13 +48,14 @@ enum Kind {
 /// A read of a hot key.
 struct HotRead {
     bytes: Bytes,
-    /// Its position in `bytes`, its slot, and the class of its readers: they must use the same queue as before (X-1).
+    /// The position of the read in `bytes`, its slot, and the reply class of its readers, which must use the
+    /// same queue as before (X-1).
     request: ForwardRequest,
     /// The readers that wait for the read to be sent.
     readers: Vec<Reader>,
     /// The ids of the clients in `readers`, sorted: every other read searches them.
     clients: Vec<usize>,
-    /// The sum of their expected replies.
+    /// The sum of the bytes that the waiting readers expect.
     reply_bytes: usize,
     sent: SmallVec<[SentRead; SENT_MAX]>,
 }
@@ -70,7 +74,7 @@ impl HotReads {
         self.0.iter().any(|read| !read.readers.is_empty())
     }
 
-    /// The index of the read that a request can join. `None` if there are too many.
+    /// The index of the read that a request can join. `None` if there are too many different reads.
     fn place_of(&mut self, request: &ForwardRequest, bytes: &[u8]) -> Option<usize> {
         let is_equal = |read: &HotRead| {
             read.request.slot == request.slot
@@ -127,20 +131,22 @@ impl HotRead {
 fn kind_of(worker: &Worker, request: &ForwardRequest, bytes: &[u8]) -> Kind {
     let is_plain =
         !request.is_for_backend && request.more_replies == 0 && request.redirections == 0;
-    let kind = || {
-        worker.with_args(bytes, |args| {
-            let command = worker.commands.lookup(args.get(0)?)?;
-            let key = args.get(command.only_key(args.len())?)?;
-            let is_hot = || {
-                command.is_deterministic()
-                    && request.len <= REQUEST_BYTES_MAX
-                    && worker.stats.hot_set.borrow().contains(request.slot.number(), key)
-            };
-            (command.is_readonly() && command.effect() == command::Effect::Read)
-                .then(|| if is_hot() { Kind::Hot } else { Kind::Read })
-        })
-    };
-    is_plain.then(kind).flatten().flatten().unwrap_or(Kind::Other)
+    if !is_plain {
+        return Kind::Other;
+    }
+    let kind = worker.with_args(bytes, |args| {
+        let command = worker.commands.lookup(args.get(0)?)?;
+        let key = args.get(command.only_key(args.len())?)?;
+        let is_read = command.is_readonly() && command.effect() == command::Effect::Read;
+        if !is_read {
+            return None;
+        }
+        let is_hot = command.is_deterministic()
+            && request.len <= REQUEST_BYTES_MAX
+            && worker.stats.hot_set.borrow().contains(request.slot.number(), key);
+        Some(if is_hot { Kind::Hot } else { Kind::Read })
+    });
+    kind.flatten().unwrap_or(Kind::Other)
 }
 
 #[inline(never)]
@@ -168,7 +174,7 @@ pub(super) fn take_batch(conn: &mut BackendConnActor, mut batch: ForwardBatch) {
     for request in take(&mut batch.requests) {
         let bytes = request.bytes(&batch.data, &batch.parts);
         let kind = kind_of(&conn.worker, &request, bytes);
-        let place = (kind == Kind::Hot).then(|| conn.hot_reads.place_of(&request, bytes)).flatten();
+        let place = if kind == Kind::Hot { conn.hot_reads.place_of(&request, bytes) } else { None };
         let client = batch.reply_to.id();
         send_before(conn, &mut batch, |index, read| {
             kind == Kind::Other || (place != Some(index) && read.has_reader(client))
@@ -201,7 +207,7 @@ fn join(conn: &mut BackendConnActor, batch: &mut ForwardBatch, place: usize, own
     }
 }
 
-/// Sends some waiting reads in the middle of a batch. Its earlier requests leave first.
+/// Sends some waiting reads in the middle of a batch. The earlier requests of the batch are sent first.
 fn send_before(
     conn: &mut BackendConnActor,
     batch: &mut ForwardBatch,
@@ -260,7 +266,8 @@ pub(super) fn send_due(conn: &mut BackendConnActor) -> bool {
     is_any
 }
 
-/// The requests of the readers of a merged read, which the router needs one by one. None for any other batch.
+/// The requests of the readers of a merged read, which the router needs one by one. Empty for any other
+/// batch.
 pub(super) fn separated(batch: &ForwardBatch) -> impl Iterator<Item = ForwardBatch> {
     batch.reply_to.readers().iter().map(|reader| ForwardBatch {
         reply_to: reader.reply_to.clone(),

@@ -66,7 +66,7 @@ impl BackendConnActor {
         }
     }
 
-    /// The server has sent something.
+    /// Ends the silence of a primary, because it has sent something.
     pub(super) fn end_silence(&self) {
         if self.status.is_silent.replace(false) {
             self.notify_router();

@@ -59,7 +59,8 @@ pub(crate) struct Refusal {
     pub(crate) overtaken: Overtaken,
     /// Set if the request is a script without a transaction, which may have returned the error itself.
     pub(crate) script_error: Option<ScriptError>,
-    /// The error of the node if it has only refused the transaction around a script. The client gets it if the script is overtaken.
+    /// The error of the node if it has only refused the transaction around a script. The client gets this
+    /// error if the script is overtaken.
     pub(crate) transaction_error: Option<Bytes>,
 }
 
@@ -207,7 +208,8 @@ fn has_text_of_node(redirection: &Redirection, reply: &[u8]) -> bool {
     }
 }
 
-/// Whether scripts for this node of a cluster are sent in transactions now. If it has refused one, it may be checked again.
+/// Whether scripts for this node of a cluster are sent in transactions now. If the node has refused a
+/// transaction, this function may send another check.
 pub(super) fn uses_transactions(conn: &mut BackendConnActor) -> bool {
     if conn.transactions.begin_check(conn.worker.clock.now_ms()) {
         let ping = ForwardRequest::own(u32::try_from(PING.len()).unwrap_or(0));
@@ -269,7 +271,7 @@ fn log_refused_transaction(conn: &mut BackendConnActor, replies: &[u8]) {
     }
 }
 
-/// Sends what requests need that have waited or were redirected.
+/// Sends what must precede requests that have waited or were redirected: their scripts, EXISTS, and ASKING.
 #[cold]
 pub(super) fn prepare_repeated(
     conn: &mut BackendConnActor,
@@ -362,7 +364,8 @@ fn keys(conn: &BackendConnActor, run: &Run<ReplyTo>, request: &ForwardRequest) -
     hashes(&Vec::from_iter(keys.names.iter().map(|key| &**key)))
 }
 
-/// Reports that the front request, which was redirected, has its reply. The client's next one can be sent.
+/// Reports that the front request, which was redirected, has its reply. The next request of the client can be
+/// sent.
 #[cold]
 pub(super) fn end_redirection(
     conn: &BackendConnActor,
@@ -394,7 +397,7 @@ pub(super) fn report_answered(
 }
 
 impl Redirection {
-    /// Parses an error reply to a request for `slot`. `asked` has sent it.
+    /// Parses an error reply to a request for `slot`. `asked` is the node that has sent the reply.
     #[must_use]
     pub fn parse(reply: &[u8], slot: SlotId, asked: &BackendAddr) -> Option<Self> {
         let text = std::str::from_utf8(reply).ok()?;

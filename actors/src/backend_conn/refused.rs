@@ -3,8 +3,8 @@
 //! A node can begin to serve a slot in the middle of a pipeline. It then refuses a request and executes a later one of the same
 //! client. If they have a key in common, the first one is overtaken: it must fail, because it would be executed too late.
 //!
-//! Pure. Keys are compared by their hashes. Bounds: the requests hold credit of their sessions. Those that the router no longer has
-//! are removed with the next tick.
+//! Pure. Keys are compared by their hashes. Bounds: the requests hold credit of their sessions. Requests that
+//! the router no longer has are removed with the next tick.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

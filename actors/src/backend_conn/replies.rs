@@ -10,7 +10,7 @@
 //! read. A reply of at least [`STREAM_BYTES_MIN`] is sent in pieces while it arrives, so that a value
 //! of any size takes the memory of one read here.
 //!
-//! Push messages (RESP3) are no replies. Only connections with tracking get them (`tracking.rs`).
+//! Push messages (RESP3) are not replies. Only connections with tracking get them (`tracking.rs`).
 
 mod piped;
 
@@ -39,7 +39,7 @@ use crate::stats::slow_log::{Stamps, wrapped};
 /// Replies of at least this size are sent in pieces.
 const STREAM_BYTES_MIN: usize = 16 * 1024;
 
-/// Reads before other actors of the worker run.
+/// The most reads from the socket before other actors of the worker run.
 const READS_PER_TURN: usize = 4;
 
 /// The state of reading replies.
@@ -72,7 +72,8 @@ impl ReplyReader {
     /// Called when the front request has its whole reply.
     #[inline]
     fn answer_front(&mut self) {
-        (self.further, self.unit) = (0, UnitReader::default());
+        self.further = 0;
+        self.unit = UnitReader::default();
         self.stage.answer_front();
     }
 
@@ -294,7 +295,9 @@ impl BackendConnActor {
 
     fn send_collected(&self, run: &Run<ReplyTo>, data: &Bytes, collected: &mut Collected) {
         let Collected { start, end, replies, converted } = std::mem::take(collected);
-        if let (Some(reply_to), false) = (&run.reply_to, replies.is_empty()) {
+        if let Some(reply_to) = &run.reply_to
+            && !replies.is_empty()
+        {
             let data = match self.conversion {
                 Some(_) => Bytes::from(converted),
                 None => data.slice(start..end),
@@ -369,8 +372,8 @@ fn note_input(conn: &mut BackendConnActor) {
     }
 }
 
-/// Takes the replies at `start` that have a short form and belong to the front run, as nearly all
-/// replies. Returns their length; 0 if the first one needs [`BackendConnActor::take_piece`].
+/// Takes the replies at `start` that have a short form and belong to the front run, as nearly all replies do.
+/// Returns their length; 0 if the first one needs [`BackendConnActor::take_piece`].
 fn take_short(
     conn: &mut BackendConnActor,
     data: &Bytes,

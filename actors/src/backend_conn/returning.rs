@@ -8,8 +8,9 @@
 //! | was written, and continues a scan      | never returned: it fails                                    |
 //! | was written, and may have had an effect | never returned: it fails                                   |
 //!
-//! INVARIANT B-6: no request is repeated that may have had an effect, and no read after which such a request of its client was
-//! written. That read would see a write that the client has sent later.
+//! INVARIANT B-6: after the loss of a primary, a request that may have had an effect is never repeated,
+//! because it could run twice. A read is not repeated either if such a request of its client was written
+//! after it, because the read would see a write that the client has sent later.
 //!
 //! Bounds: the requests in flight of one connection.
 
@@ -49,7 +50,8 @@ impl BackendConnActor {
             self.list_requests(run, position == 0 && is_front_begun, &mut written);
         }
 
-        // INVARIANT B-6. From the last request to the first, so that the later writes of each client are known.
+        // INVARIANT B-6: a read is not repeated if its client has sent a write after it. The loop goes from
+        // the last request to the first, so that the later writes of each client are known.
         let mut writers = HashSet::new();
         for one in written.iter_mut().rev() {
             if one.read.is_none() {
@@ -125,7 +127,8 @@ impl BackendConnActor {
 }
 
 impl Written {
-    /// A watching client relies on reading what its server watches.
+    /// Whether this read may be sent again. A client that watches keys relies on reading from the server that
+    /// watches them.
     fn may_be_repeated(&self) -> bool {
         !self.request.is_repeated && !self.is_begun && !self.reply_to.is_watching()
     }

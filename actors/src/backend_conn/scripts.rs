@@ -43,12 +43,12 @@ pub(super) enum Support {
     Accepted,
     /// The node has refused a transaction. The next check is due at this time.
     Refused { check_ms: u64 },
-    /// It does not know EXEC, so a check would leave the connection in a transaction.
+    /// The node does not know EXEC, so a check would leave the connection in a transaction.
     Missing,
 }
 
 impl Support {
-    /// The node may have refused a transaction. It is checked with the next script.
+    /// The node may have refused a transaction. The node is checked before the next script.
     pub(super) fn note_refusal(&mut self) {
         if *self == Self::Accepted {
             *self = Self::Refused { check_ms: 0 };
@@ -161,7 +161,7 @@ impl Stage {
 /// The first line of replies in a transaction. `None` if it is incomplete.
 ///
 /// # Errors
-/// It is longer than [`LINE_BYTES_MAX`].
+/// The line is longer than [`LINE_BYTES_MAX`].
 pub(super) fn first_line(rest: &[u8]) -> Result<Option<&[u8]>, Loss> {
     match rest.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n') {
         Some(end) => Ok(rest.get(..=end)),
@@ -205,7 +205,8 @@ pub(super) fn write(requests: &[ForwardRequest], data: &Bytes, parts: &Bytes, ou
     }
 }
 
-/// Whether an error for a script in a transaction may be caused by the transaction. It is no redirection.
+/// Whether an error for a script in a transaction may be caused by the transaction. Such an error is not a
+/// redirection.
 pub(super) fn refuses_transaction(origin: Origin, error: &[u8]) -> bool {
     match origin {
         // Older nodes without free memory queue nothing, but run scripts that free memory.

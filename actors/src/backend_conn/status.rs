@@ -36,7 +36,7 @@ pub enum BackendRole {
     Primary,
     /// Serves reads.
     Replica,
-    /// Migrating slots get their keys from it.
+    /// The server from which migrating slots get their keys.
     Source,
 }
 
@@ -45,7 +45,7 @@ pub enum BackendRole {
 pub struct Target {
     /// The backend.
     pub addr: BackendAddr,
-    /// Its role.
+    /// The role of the backend for its slots.
     pub role: BackendRole,
     /// The database and the protocol version.
     pub mode: ConnMode,
@@ -135,7 +135,8 @@ pub(crate) struct ConnStatus {
     pub(super) is_demoted: Cell<bool>,
     /// The oldest request in flight may wait for a script.
     pub(super) is_late: Cell<bool>,
-    /// Set while it has lost its primary: until when new requests may wait for that (`router/outages.rs`).
+    /// Set while the connection has lost its primary: the time until which new requests may wait for a
+    /// successor (`router/outages.rs`).
     pub(crate) hold_end_ms: Cell<Option<u64>>,
     /// A primary with a successor has left a request unanswered for a second.
     pub(crate) is_silent: Cell<bool>,
@@ -187,13 +188,13 @@ impl ConnStatus {
         Self { lease, ..self }
     }
 
-    /// Whether it is a replica that may be too far behind, or does not answer its checks.
+    /// Whether the server is a replica that may be too far behind, or does not answer its checks.
     #[inline]
     pub(crate) fn is_lease_over(&self, now_us: u64) -> bool {
         self.lease.as_ref().is_some_and(|lease| lease.is_over(now_us))
     }
 
-    /// Whether it has lost its primary so recently that requests may wait for a successor.
+    /// Whether the connection has lost its primary so recently that requests may wait for a successor.
     pub(crate) fn is_within_hold(&self, now_ms: u64) -> bool {
         self.hold_end_ms.get().is_some_and(|end_ms| now_ms < end_ms)
     }

@@ -6,7 +6,8 @@
 //! | `+OK` | `+QUEUED`            | an error     | this error                           |
 //! | `+OK` | at least one error   | `-EXECABORT` | `-EXECABORT` with the first error    |
 //!
-//! Any other reply closes the connection: the requests may run one by one, or it may still be in the transaction.
+//! Any other reply closes the connection: the requests may run one by one, or the connection may still be in
+//! the transaction.
 //!
 //! Pure. Bounds: those of [`first_line`].
 
@@ -22,7 +23,7 @@ pub(super) struct UnitReader {
     dropped: u16,
     /// The first error for a request.
     refusal: Option<Bytes>,
-    /// The next reply is that for the sender.
+    /// The next reply is the one that the sender gets.
     is_at_end: bool,
 }
 
@@ -30,7 +31,7 @@ impl UnitReader {
     /// Reads the beginning of `rest`, where a reply begins. `before_exec` is the number of requests before EXEC.
     ///
     /// # Errors
-    /// See the module.
+    /// A reply is not possible at this position, or its line is too long. The caller closes the connection.
     pub(super) fn read(&mut self, before_exec: u16, rest: &[u8]) -> Result<Next, Loss> {
         let mut len = 0;
         while !self.is_at_end {

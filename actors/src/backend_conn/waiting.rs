@@ -57,9 +57,10 @@ impl Waiting {
         self.small.is_empty() && self.sized.is_empty()
     }
 
-    /// Whether a batch would have to wait behind others.
+    /// Whether the queue for this batch has entries, behind which the batch would have to wait.
     pub(super) fn is_before(&self, batch: &ForwardBatch) -> bool {
-        !if batch.is_small() { &self.small } else { &self.sized }.is_empty()
+        let queue = if batch.is_small() { &self.small } else { &self.sized };
+        !queue.is_empty()
     }
 
     /// Adds a batch, or returns it if there is no room.

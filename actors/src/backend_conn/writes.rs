@@ -51,8 +51,8 @@ impl BackendConnActor {
         true
     }
 
-    /// Whether the replies to a run need a confirmation. The mode counts when they arrive, because the server may execute a
-    /// request long after it was sent.
+    /// Whether the replies to a run need a confirmation. What counts is whether writes are durable when the
+    /// replies arrive, because the server may execute a request long after it was sent.
     #[inline(always)]
     pub(super) fn is_gated(&self, run: &Run<ReplyTo>) -> bool {
         self.pieces.bytes.get() > 0
@@ -61,6 +61,8 @@ impl BackendConnActor {
                 && self.status.target.role == BackendRole::Primary)
     }
 
+    /// Collects replies until the last one is complete, and passes them to the gate, which holds them until
+    /// their writes are confirmed.
     #[inline(never)]
     pub(super) fn hold(&self, reply_to: &ReplyTo, mut batch: ReplyBatch) {
         let bytes = self.pieces.bytes.take() + batch.data.len() + size_of_val(&batch.replies[..]);
@@ -97,7 +99,7 @@ impl BackendConnActor {
         );
     }
 
-    /// The connection is lost, so the incomplete reply never ends.
+    /// Fails the collected replies after the connection is lost, because the incomplete reply will never end.
     pub(super) fn fail_pieces(&self, failure: RequestFailure) {
         let is_lost = failure == RequestFailure::BackendLost;
         let cause = if is_lost { Unconfirmed::PrimaryLost } else { Unconfirmed::Other };

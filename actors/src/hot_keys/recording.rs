@@ -12,7 +12,7 @@ use hot_keys::{Cost, HotKey, Key};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-/// The keys that are added up. More are ignored.
+/// The most keys whose costs are added up. Further keys are ignored.
 const KEYS_MAX: usize = 10_000;
 
 /// The options of HOTKEYS START.
@@ -47,7 +47,9 @@ pub(crate) struct Recording {
 
 impl Drop for Recording {
     fn drop(&mut self) {
-        self.timer.iter().for_each(AbortHandle::abort);
+        if let Some(timer) = &self.timer {
+            timer.abort();
+        }
     }
 }
 
@@ -60,7 +62,7 @@ pub(crate) struct Report {
     pub(crate) totals: (u64, u64),
     /// The cost of the found keys in the selected slots.
     pub(crate) selected: Cost,
-    /// Its part for SAMPLE.
+    /// The cost in `selected`, divided by the ratio of SAMPLE.
     pub(crate) sampled: Cost,
     pub(crate) by_time: Vec<(Key, u64)>,
     pub(crate) by_bytes: Vec<(Key, u64)>,

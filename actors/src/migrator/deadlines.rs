@@ -1,7 +1,8 @@
 //! Restores the deadlines that `MIGRATE` has delayed, before requests use their keys.
 //!
-//! The questions for the deadlines precede `MIGRATE` on its connection, so only keys that expire need another round trip.
-//! If that fails, copied keys stay on their source for another attempt, and moved ones keep their delay.
+//! The questions for the deadlines precede `MIGRATE` on its connection, so only keys that expire need another
+//! round trip. If the correction fails, copied keys stay on their source for another attempt, and moved ones
+//! keep their delay.
 //!
 //! Bounds: one question per key of a move, and one correction per move.
 
@@ -28,7 +29,7 @@ pub(super) struct AskedDeadlines {
 }
 
 impl AskedDeadlines {
-    /// Asks the source, unless it is known to lack the command.
+    /// Asks the source for the deadlines of these keys, unless the source is known to lack the command.
     pub(super) fn ask(migrator: &mut MigratorActor, lane: &LaneId, keys: &[Key]) -> Self {
         let deadlines = Self { replies: Rc::default(), asked: Instant::now() };
         let source = migrator.sources.get(&lane.migration.source);

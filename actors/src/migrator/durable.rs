@@ -88,7 +88,7 @@ impl Handler<Confirmed> for MigratorActor {
 }
 
 impl MigratorActor {
-    /// The target has the current values of these keys. `first` is the side that confirms next.
+    /// Begins to release keys whose current values the target has. `first` is the side that confirms next.
     pub(super) fn begin_release(&mut self, lane: &LaneId, keys: Vec<Key>, first: Side) {
         // The slot of any other key may have been updated.
         let is_open = |key: &Key| {
@@ -107,6 +107,7 @@ impl MigratorActor {
         self.advance(keys);
     }
 
+    /// Asks the gate of one side to confirm a release. The answer arrives as [`Confirmed`].
     #[expect(clippy::disallowed_methods, reason = "BOUND: one per open release")]
     pub(super) fn confirm(&mut self, release: Release, side: Side) {
         let Some(reply_to) = self.confirmations.reply_to.clone() else { return };

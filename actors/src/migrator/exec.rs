@@ -31,8 +31,8 @@ const IMMEDIATE_TRIES: u32 = 5;
 const RETRY_DELAY_MAX_MS: u64 = 20;
 
 impl MigratorActor {
-    /// Sends a request to the source if it is not being executed already. It is the first one for its
-    /// keys.
+    /// Sends a request to the source if it is not being executed already. The request must be the first one
+    /// for its keys.
     pub(super) fn exec(&mut self, id: EntryId) {
         let Some(waiting) = self.queues.payload_mut(id).filter(|waiting| !waiting.is_executing)
         else {
@@ -117,7 +117,8 @@ impl MigratorActor {
         }
     }
 
-    /// INVARIANT N-6: a request fails if its key is being moved for too long.
+    /// Sends a request to the source again. INVARIANT N-6: a request fails if its key is being moved for
+    /// longer than `migration_retry_timeout`.
     fn retry_exec(&mut self, id: EntryId, ctx: &mut Context<Self>) {
         let Some(waiting) = self.queues.payload_mut(id) else {
             return;

@@ -14,10 +14,10 @@ use super::migration::Migration;
 use super::queues::Key;
 use super::wire::MoveMethod;
 
-/// Keys in one `MIGRATE`.
+/// The most keys in one `MIGRATE`.
 pub(super) const KEYS_PER_MOVE_MAX: usize = 64;
 
-/// `SLOTSMGRTTAGONE` commands in flight, each for one key.
+/// The most `SLOTSMGRTTAGONE` commands in flight, each for one key.
 pub(super) const MOVES_IN_FLIGHT_MAX: usize = 16;
 
 /// The shortest pause after a source could not reach the target.
@@ -134,7 +134,7 @@ impl Lane {
         self.in_flight += 1;
     }
 
-    /// A command has a reply or has failed.
+    /// Ends a command that has its reply or has failed.
     pub(super) fn end_command(&mut self) {
         self.in_flight = self.in_flight.saturating_sub(1);
     }

@@ -12,8 +12,8 @@
 //!
 //! Pure. Bounds: the windows of the sessions bound the requests.
 //!
-//! Invariants: N-3 requests that share a key are removed in the order of entry. Q-1 a request is in the
-//! queue of each of its keys once, and in no other.
+//! Invariants: N-3 requests that share a moving key leave the migrator in the order in which they have
+//! entered it. Q-1 a request in the migrator is in the queue of each of its keys once, and in no other.
 
 use std::collections::hash_map::{Entry as MapEntry, HashMap};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

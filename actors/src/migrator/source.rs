@@ -26,7 +26,8 @@ use crate::server_state::turns::{MoveTurn, TurnFreed};
 use crate::stats::slow_log::Stamps;
 use crate::worker::Settings;
 
-/// A command to which a server has not replied yet. All but two are for the source.
+/// A command to which a server has not replied yet. `CheckTarget` and `RestoreDeadlines` are for the target,
+/// and all others for the source.
 pub(super) enum SourceCommand {
     /// Returns the supported commands.
     Capabilities(BackendAddr),
@@ -34,7 +35,7 @@ pub(super) enum SourceCommand {
     Deadline(AskedDeadlines, Key),
     /// Moves or copies keys to the target.
     Move { sent: SentMove, deadlines: AskedDeadlines, _turn: MoveTurn },
-    /// Corrects the keys of a move on the target. That move has got this reply.
+    /// Corrects the keys of a move on the target. The bytes are the reply to that move.
     RestoreDeadlines(SentMove, Bytes),
     /// Deletes a key that the target has already.
     Delete { lane: LaneId, key: Key },
@@ -44,7 +45,7 @@ pub(super) enum SourceCommand {
     Exec(EntryId),
     /// Returns the memory of the target.
     CheckTarget(LaneId),
-    /// Returns whether the source has keys that cannot move, for this reason.
+    /// Returns whether the source has keys that cannot move. `text` is the reason why they cannot.
     LookUp { lane: LaneId, keys: Vec<Key>, text: String },
 }
 
@@ -58,7 +59,7 @@ pub(super) struct SentMove {
 
 /// What is known about a source.
 pub(super) enum Source {
-    /// Its capabilities were requested; these requests wait for them.
+    /// The capabilities of the source were requested; these requests wait for them.
     Requested(Vec<(Keys, Waiting)>),
     Known(Capabilities),
 }
@@ -321,7 +322,8 @@ impl MigratorActor {
         }
     }
 
-    /// Handles the reply to a move after the correction of its deadlines. Without that, copied keys are not released.
+    /// Handles the reply to a move after the correction of its deadlines. If the correction was postponed,
+    /// copied keys are not released.
     fn end_correction(&mut self, sent: SentMove, moved: &[u8], is_postponed: bool) {
         if !(is_postponed && sent.copies) {
             return self.take_move_reply(sent, moved);

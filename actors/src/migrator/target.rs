@@ -32,7 +32,7 @@ const CHECK_PERIOD_MS: u64 = 1000;
 /// How long a target counts as full.
 const FULL_MS: u64 = 100;
 
-/// The reasons for clients.
+/// The reasons that clients get when their keys cannot move.
 const FULL: &str = "the target is nearly full and would evict keys";
 const SILENT: &str = "the target does not answer, or does not have this database";
 
@@ -106,7 +106,8 @@ fn pause_for_target(migrator: &mut MigratorActor, id: LaneId) {
     migrator.lanes.mark_changed(id);
 }
 
-/// Asks the source whether it has keys that cannot move now, for this reason.
+/// Asks the source whether it has any of these keys, which cannot move now. `text` is the reason why they
+/// cannot.
 pub(super) fn look_up(migrator: &mut MigratorActor, id: &LaneId, keys: Vec<Key>, text: String) {
     let names = keys.iter().map(|(_, key)| key.as_ref());
     let args: Vec<&[u8]> = std::iter::once(b"EXISTS".as_slice()).chain(names).collect();

@@ -41,7 +41,8 @@ pub(super) struct Capabilities {
     migrate: bool,
     sync: bool,
     semi_async: bool,
-    /// The source has said so. One that refuses to tell may still have the command.
+    /// The source has reported that it lacks the command for deadlines. A source that refuses to answer may
+    /// still have the command.
     pub(super) lacks_deadlines: bool,
 }
 

@@ -14,7 +14,8 @@ const MEASURING_TIME: Duration = Duration::from_secs(1);
 const ABANDONED_AFTER_MS: u64 = 3000;
 
 impl Workers {
-    /// Returns the load of each worker, and the time in which it was counted. `None`: a worker did not answer.
+    /// Returns the load of each worker, and the time in which it was counted. Returns `None` if a worker did
+    /// not answer.
     ///
     /// A measurement discards an earlier one, so only one may run at a time.
     pub async fn measure_clients(&self) -> Option<(Vec<LoadTables>, Duration)> {

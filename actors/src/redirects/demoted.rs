@@ -1,4 +1,5 @@
-//! What all workers know about primaries that have refused writes. `demotions` checks them.
+//! What all workers know about primaries that have refused writes. `backend_conn/demotions.rs` checks these
+//! primaries.
 //!
 //! Bounds: one entry per server that has ever refused a write, or whose connections were outdated.
 

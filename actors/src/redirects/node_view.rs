@@ -1,8 +1,9 @@
 //! Reads the replies of several nodes to CLUSTER NODES, and finds the nodes that have the keys of each slot.
 //!
-//! Only what a node reports about itself is current: its slots, and the marks of slots that migrate key by key. An atomic
-//! migration has no marks. Its target hides the keys until it claims the slots, and for a moment both nodes claim them.
-//! What a node reports about other nodes is only used to find those that have to be asked, too.
+//! Only what a node reports about itself is current: its slots, and the marks of slots that migrate key by
+//! key. An atomic migration has no marks. Its target hides the keys until it claims the slots, and for a
+//! moment both nodes claim them. What a node reports about other nodes is only used to find further nodes
+//! that have to be asked.
 //!
 //! Pure. Invalid words are skipped.
 
@@ -36,7 +37,7 @@ struct Node {
     /// Of two nodes that claim a slot, the one with the higher epoch gets it.
     epoch: u64,
     ranges: Vec<RangeInclusive<usize>>,
-    /// The slots that leave it, with the id of their target.
+    /// The slots that migrate away from this node, each with the id of its target.
     migrating: Vec<(usize, String)>,
     importing: Vec<usize>,
 }
@@ -131,7 +132,7 @@ struct Places {
 /// Combines the replies of nodes.
 ///
 /// # Errors
-/// The ids of further nodes that may have keys.
+/// Further nodes may have keys. The error has their ids.
 pub(crate) fn combine(views: &[(BackendAddr, NodeView)]) -> Result<Claims, Vec<&str>> {
     let mut nodes: Vec<(usize, &Node)> =
         views.iter().map(|(_, view)| &view.own).enumerate().collect();

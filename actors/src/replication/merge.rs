@@ -7,8 +7,8 @@
 //! ```
 //!
 //! Each key belongs to one server, so the order between the servers does not matter, with one exception:
-//! FLUSHALL and FLUSHDB delete the keys of all servers on the replica. So the commands after it wait until
-//! all servers have sent it.
+//! FLUSHALL and FLUSHDB delete the keys of all servers on the replica. So the commands after such a flush
+//! wait until all servers have sent the flush.
 //!
 //! Pure: no socket, no clock. Invariants: the commands of a server keep their order, and nothing comes
 //! between MULTI and EXEC.
@@ -90,7 +90,7 @@ impl Merge {
             }
             // The replica answers to the proxy, not to the servers.
             b"replconf" => return Ok(()),
-            // All servers send these.
+            // All servers send these commands, so only those of the first server are kept.
             b"ping" | b"function" if index != 0 => return Ok(()),
             b"ping" => {}
             b"swapdb" => return Err(Conflict::SwapDb),

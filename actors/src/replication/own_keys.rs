@@ -1,7 +1,9 @@
-//! Which keys of a server belong in the merged data. INVARIANT M-4.
+//! Decides which keys of a server belong in the merged data: only those of the slots that it serves
+//! (INVARIANT M-4).
 //!
-//! While slots are copied, and until their source is cleaned, two servers have the same keys. A replica crashes on such duplicates, and
-//! would apply each change twice, and the deletions of the source to the only copy.
+//! While slots are copied, and until their source is cleaned, two servers have the same keys. A replica
+//! crashes on such duplicates. It would also apply each change twice, and would apply the deletions of the
+//! source to its only copy of the keys.
 
 use command::Args;
 use routing::BackendAddr;
@@ -9,7 +11,7 @@ use routing::BackendAddr;
 use crate::server_state::slot_owners::ServerList;
 use crate::worker::Worker;
 
-/// A server, and the slots of all servers. They are reserved, so they do not change.
+/// A server, and the slots of all servers. The slots are reserved, so they do not change.
 #[derive(Clone, Copy)]
 pub(super) struct OwnKeys<'s> {
     pub(super) worker: &'s Worker,

@@ -40,7 +40,7 @@ pub(super) struct Source<'s> {
 }
 
 impl<'s> Source<'s> {
-    /// Connects to a server and requests its data. `option` is an encoded request that must succeed before.
+    /// Connects to a server and requests its data. `option` is an encoded request that must succeed first.
     pub(super) async fn open(
         servers: &Servers,
         keys: OwnKeys<'s>,
@@ -79,7 +79,8 @@ impl<'s> Source<'s> {
         }
     }
 
-    /// Waits for the snapshot and reads its beginning. Returns the bytes that it adds to the joined one.
+    /// Waits for the snapshot and reads its beginning. Returns the number of bytes that it adds to the joined
+    /// snapshot.
     pub(super) async fn begin_snapshot(&mut self, is_first: bool) -> Result<u64, End> {
         let len = self.snapshot_len().await?;
         while self.data.len() < HEADER_BYTES {

@@ -59,8 +59,8 @@ impl Backend {
         mode: ConnMode,
         open: impl FnOnce(Target) -> Conn,
     ) -> Option<&Conn> {
-        let is_it = |conn: &Conn| conn.status.target.mode.is_same_conn(mode);
-        let index = self.tracking.iter().position(is_it).unwrap_or(self.tracking.len());
+        let has_this_mode = |conn: &Conn| conn.status.target.mode.is_same_conn(mode);
+        let index = self.tracking.iter().position(has_this_mode).unwrap_or(self.tracking.len());
         if index == self.tracking.len() {
             let mode = ConnMode { is_marked: false, ..mode };
             self.tracking.push(open(Target { addr: self.addr.clone(), role: self.role, mode }));
@@ -164,7 +164,8 @@ impl Backends {
         }
     }
 
-    /// Opens a connection of this class beside each shared one that is ready. Returns whether all of them are ready, too.
+    /// Opens a connection of this class beside each shared one that is ready. Returns whether all these
+    /// further connections are ready, too.
     pub(super) fn connect_beside_shared(
         &mut self,
         class: ReplyClass,
@@ -234,7 +235,8 @@ impl Backends {
         }
     }
 
-    /// Sends a message to the connections of a client that has enabled tracking, and optionally removes them.
+    /// Calls `run` for each connection of a client that has enabled tracking. Removes these connections if
+    /// `is_ended`.
     pub(super) fn for_tracking(&mut self, id: TrackingId, run: impl Fn(&Conn), is_ended: bool) {
         for backend in self.list.iter_mut().flatten() {
             backend.tracking.retain(|conn| {

@@ -46,7 +46,7 @@ impl BatchContext {
         }
     }
 
-    /// Some of the requests, for one connection.
+    /// Makes a batch for one connection from some of the requests.
     pub(super) fn to_forward(&self, requests: SmallVec<[ForwardRequest; 1]>) -> ForwardBatch {
         ForwardBatch {
             reply_to: self.reply_to.clone(),
@@ -57,7 +57,7 @@ impl BatchContext {
         }
     }
 
-    /// The last requests, for one connection.
+    /// Makes a batch for one connection from the last requests, without cloning the bytes.
     pub(super) fn into_forward(self, requests: SmallVec<[ForwardRequest; 1]>) -> ForwardBatch {
         let before = self.before();
         let Self { reply_to, data, parts, .. } = self;
@@ -80,7 +80,7 @@ impl BatchContext {
     }
 
     /// Sends the merges and the failures to the sender of the requests.
-    // ORDER: before any part is forwarded, so that the sender receives the merge before the first
+    // ORDER: call this before any part is forwarded, so that the sender receives the merge before the first
     // reply to a part.
     pub(super) fn report(&mut self, worker: &Worker) {
         if !self.merges.is_empty() {

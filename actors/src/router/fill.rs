@@ -12,8 +12,9 @@
 //! known to be down, the round does not wait for it: `CutOff` closes its connections, which resolves
 //! the fence.
 //!
-//! Invariants: U-1 a `PrepareFill` is answered only when every forwarded request of its slots has a
-//! reply or an error. U-2 a message with another epoch than the current round is ignored.
+//! Invariants: U-1 a `PrepareFill` is answered only when every forwarded request of its slots has a reply or
+//! an error, so that no request can reach the old server after a slot has changed. U-2 the router ignores a
+//! message of a slot update whose epoch is not that of the current round.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -55,7 +56,7 @@ pub struct CommitFill {
     pub epoch: u64,
     /// Every slot of the round with its new assignment.
     pub changes: Arc<[(SlotId, SlotAssignment)]>,
-    /// New placement rules. Such a round has all slots.
+    /// New placement rules. A round with new rules has all slots.
     pub rules: Option<Arc<RuleSet>>,
 }
 
@@ -118,7 +119,7 @@ impl Handler<CommitFill> for RouterActor {
     type Result = ();
 
     fn handle(&mut self, commit: CommitFill, _ctx: &mut Self::Context) {
-        // INVARIANT U-2.
+        // INVARIANT U-2: a commit of another round is ignored.
         if !is_current(self.filling.as_ref(), commit.epoch) {
             debug!(self.worker.log, "commit of an earlier round ignored"; "epoch" => commit.epoch);
             return;
@@ -138,7 +139,7 @@ impl Handler<CutOff> for RouterActor {
     type Result = ();
 
     fn handle(&mut self, cut: CutOff, _ctx: &mut Self::Context) {
-        // INVARIANT U-2.
+        // INVARIANT U-2: a cut-off of another round is ignored.
         if let Some(filling) = self.filling.as_mut().filter(|round| round.epoch == cut.epoch) {
             self.backends.cut_off(&filling.backends, cut.only.as_deref());
             self.reservations.cut_off(cut.only.as_deref());
@@ -159,10 +160,10 @@ impl Handler<AbortFill> for RouterActor {
 }
 
 impl RouterActor {
-    /// Called when the migrator has no request of the round's slots. The fence is put behind the
-    /// requests that it has sent (N-5).
+    /// Called when the migrator has no request of the round's slots. The fence is put behind the requests
+    /// that the migrator has sent (N-5).
     pub(super) fn continue_draining(&mut self, epoch: u64, token: &FenceToken) {
-        // INVARIANT U-2.
+        // INVARIANT U-2: a drain of another round is ignored.
         let Some(filling) = self.filling.as_ref().filter(|round| round.epoch == epoch) else {
             return;
         };

@@ -1,15 +1,15 @@
 //! Requests of held slots: they are parked, and later sent or failed.
 //!
-//! `parking` decides how many requests wait and in which order. They wait as long as the slot is
-//! held; a dashboard is responsible for that. If the slots come from a coordinator, requests wait
-//! for at most `pre_migrate_timeout`, because such a slot stays held until a dashboard writes its
-//! node. The same limit applies with automatic failovers, which may keep slots locked while several servers fail.
-//! If a slot migration has locked slots on several proxies, requests wait for at most
-//! [`LOCKED_WAIT_MAX`], because the end of the lock may depend on a proxy that cannot be reached. The same is true
-//! while the proxy has no lease. During an outage, `failover_hold` is added to these limits.
+//! `parking` decides how many requests wait and in which order. They wait as long as the slot is held; a
+//! dashboard is responsible for that. If the slots come from a coordinator, requests wait for at most
+//! `pre_migrate_timeout`, because such a slot stays held until a dashboard writes its node. The same limit
+//! applies with automatic failovers, which may keep slots locked while several servers fail. If a slot
+//! migration has locked slots on several proxies, requests wait for at most [`LOCKED_WAIT_MAX`], because the
+//! end of the lock may depend on a proxy that cannot be reached. That limit also applies while the proxy has
+//! no lease. During an outage, `failover_hold` is added to these limits.
 //!
-//! Invariants: R-8 the writes of a client that has waited for them, and has then closed its connection, are not sent. They could
-//! overwrite what it has written since on another one.
+//! Invariants: R-8 held writes are not sent if their client has waited for them and has then closed its
+//! connection. Such writes could overwrite what the client has written since on another connection.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -79,7 +79,8 @@ impl RouterActor {
         self.park_returned();
         self.has_returned_requests = false;
         let all = self.parking.take_all();
-        // INVARIANT R-8. The last request of a session decides for all, so that a pipeline gets no gap.
+        // INVARIANT R-8: held writes are dropped if their client has given up. The last request of a session
+        // decides for all its requests, so that a pipeline gets no gap.
         let mut has_given_up = HashMap::new();
         for Parked { session, since_ms, waiting, .. } in all.iter().rev() {
             // A returned request has waited in its connection before.
@@ -117,8 +118,8 @@ impl RouterActor {
         }
     }
 
-    /// INVARIANT R-4. When the lease is renewed, the requests that have waited for it are sent before
-    /// any new batch.
+    /// Checks the lease of the slots. INVARIANT R-4: no request is sent after the lease has expired. When the
+    /// lease is renewed, the requests that have waited for it are sent before any new batch.
     pub(super) fn check_lease(&mut self) {
         let was_over = self.is_lease_over;
         self.is_lease_over = self.worker.shared.lease.is_over(self.worker.clock.now_us());

@@ -1,6 +1,6 @@
 //! Takes the batches of the sessions from the worker's queue, and routes the requests that only depend on their slot.
 //!
-//! All others are passed on to [`RouterActor::route`].
+//! All other requests are passed on to [`RouterActor::route`].
 
 use std::pin::Pin;
 use std::task::{Context as TaskContext, Poll};
@@ -34,7 +34,8 @@ impl ActorFuture<RouterActor> for TakeBatches {
     }
 }
 
-/// Routes all batches that wait. Handlers call it if their message must not overtake earlier requests.
+/// Routes all batches that wait. Handlers call this function if their message must not overtake earlier
+/// requests.
 pub(super) fn take_batches(router: &mut RouterActor) {
     if router.worker.servers.has_outage_news.get() {
         router.update_outages();

@@ -33,7 +33,7 @@ impl Handler<ForwardFor> for RouterActor {
         let ForwardFor { migration, side, mode, batch } = forward;
         self.check_lease();
         if self.is_lease_over && side == Side::Target {
-            // INVARIANT R-4.
+            // INVARIANT R-4: no request of a client is sent after the lease of the slots has expired.
             return self.fail(&batch, RequestFailure::CoordinatorLost);
         }
         let backend = match side {
@@ -116,8 +116,9 @@ impl RouterActor {
     /// Makes a round wait for the migrator if any of the slots migrates (N-5).
     #[expect(clippy::disallowed_methods, reason = "BOUND: one message per round")]
     pub(super) fn drain_moving(&mut self, epoch: u64, slots: &Arc<[SlotId]>, token: &FenceToken) {
-        let is_any = slots.iter().any(|slot| self.table.assignment(*slot).is_migrating());
-        if let (true, Some(migrator)) = (is_any, &self.migrator) {
+        let has_migrating_slot =
+            slots.iter().any(|slot| self.table.assignment(*slot).is_migrating());
+        if has_migrating_slot && let Some(migrator) = &self.migrator {
             let slots = Arc::clone(slots);
             migrator.do_send(DrainSlots { epoch, slots, token: token.clone() });
         }

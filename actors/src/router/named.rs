@@ -1,8 +1,9 @@
 //! Requests for a backend that the client names: SLOTSINFO, and with `compat = "codis"` `PING addr` and
 //! `INFO addr`.
 //!
-//! Such a request has no slot, so a fill does not hold it. A fence behind it waits for it. If it
-//! arrives after the fence of a fill that removes the backend, it fails when the connection is closed.
+//! Such a request has no slot, so a fill does not hold it. A fence behind the request waits for its reply. If
+//! the request arrives after the fence of a fill that removes the backend, it fails when the connection is
+//! closed.
 //!
 //! Bounds: one request per message, which holds credit of its session.
 
@@ -30,7 +31,7 @@ pub(crate) struct AskBackend {
     pub(crate) mode: ConnMode,
     /// The expected size of the reply. Selects the connection that the session uses now.
     pub(crate) reply: ExpectedReply,
-    /// The address in the words of the client.
+    /// The address of the backend, as the client has written it.
     pub(crate) addr: Bytes,
     /// The request without the address.
     pub(crate) frame: Bytes,
@@ -42,7 +43,7 @@ impl Handler<AskBackend> for RouterActor {
     type Result = ();
 
     fn handle(&mut self, asked: AskBackend, _ctx: &mut Self::Context) {
-        // ORDER: after the earlier requests of the session.
+        // ORDER: the earlier requests of the session are routed first.
         take_batches(self);
         let AskBackend { reply_to, ticket, mode, reply, addr, frame, more_replies } = asked;
         let addr = String::from_utf8_lossy(&addr);

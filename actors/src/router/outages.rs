@@ -6,14 +6,16 @@
 //!                                                       └─ `failover_hold` is over ─────► they go to its connections, like later ones
 //! ```
 //!
-//! The connections of a lost primary then refuse them. Those of a silent one send them, because it may only be slow.
+//! After `failover_hold`, the connections of a lost primary refuse the requests. The connections of a silent
+//! primary send them, because the primary may only be slow.
 //!
 //! The routes stay as they are, so a fill still finds the connections that it has to wait for. Reads that a replica serves do not
 //! wait.
 //!
 //! Invariants:
 //! R-6 the held requests of a client are sent in their order, after those that a connection has returned (`returned.rs`).
-//! R-7 a loss has one deadline, counted from the loss of the first connection. A silence has one, too.
+//! R-7 the hold for a lost primary has one deadline, counted from the loss of the first connection. The hold
+//! for a silent primary has one deadline, too.
 //!
 //! Bounds: those of `parking`; one entry per primary, and one per session with a held request.
 
@@ -56,7 +58,8 @@ pub(super) struct Outages {
     held: BTreeSet<BackendIndex>,
     /// A connection is within a hold, even if others still reach its primary.
     has_lost_conn: bool,
-    /// The sessions with held requests, by `ReplyTo::id`. Their reads must not overtake those on a replica.
+    /// The sessions with held requests, by `ReplyTo::id`. Their reads must not use a replica, where they
+    /// would overtake the held requests.
     sessions: HashSet<usize>,
 }
 
@@ -78,7 +81,8 @@ impl Outages {
 }
 
 impl Outage {
-    /// The outage of a primary with these connections. INVARIANT R-7: it keeps the deadline of the `earlier` one.
+    /// The outage of a primary with these connections. INVARIANT R-7: an outage that continues keeps its
+    /// first deadline, which `earlier` has.
     fn of(conns: &[&ConnStatus], earlier: Option<Self>, now_ms: u64, hold_ms: u64) -> Option<Self> {
         let continued = |cause| earlier.filter(|outage| outage.cause == cause);
         let lost_end_ms = conns.iter().filter_map(|conn| conn.hold_end_ms.get()).min();
@@ -90,7 +94,8 @@ impl Outage {
         } else if let Some(loss) = continued(Cause::Loss)
             && lost_end_ms.is_some()
         {
-            // It lasts until all connections are back, because the others would refuse their requests.
+            // The loss lasts until all connections are back, because those that are still lost would refuse
+            // their requests.
             return Some(loss);
         }
 
@@ -108,7 +113,8 @@ impl Handler<QueryHold> for RouterActor {
         take_batches(self);
         let hold_ms = self.worker.shared.expected_primaries.hold_ms_of(&addr);
         let outage = self.backends.find(&addr).and_then(|index| self.outages.all.get(&index));
-        // INVARIANT R-7.
+        // INVARIANT R-7: a request that arrives during an outage only waits until the deadline of that
+        // outage.
         let remaining_ms = outage.map_or(hold_ms, |outage| {
             outage.end_ms.saturating_sub(self.worker.clock.now_ms()).min(hold_ms)
         });

@@ -14,7 +14,7 @@ use routing::SlotId;
 
 use super::{RouteRequest, RouterActor};
 
-/// Entries per worker, of about 40 bytes each.
+/// The most entries per worker, of about 40 bytes each.
 const WRITES_MAX: usize = 65_536;
 
 #[derive(Debug)]

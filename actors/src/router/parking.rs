@@ -5,16 +5,16 @@
 //!                                              a2 is parked again if t is still held
 //! ```
 //!
-//! While a request with several slots is parked, all later requests of its session are parked, too:
-//! some of its keys may be in slots that are not held, and a later request for such a key must not
-//! overtake it. The same holds for a request that a connection has returned.
+//! While a request with several slots is parked, all later requests of its session are parked, too: some of
+//! its keys may be in slots that are not held, and a later request for such a key must not overtake it. Later
+//! requests also wait behind a request that a connection has returned.
 //!
 //! Pure. Bounds: `requests_max` requests and `bytes_max` bytes. Further requests are refused, and
 //! their clients get `-TRYAGAIN`. [`Parking::take_before`] removes requests that have waited too long. A quarter more is
 //! reserved for [`Parking::park_in_reserve`].
 //!
-//! Invariants: P-1 requests of one session are removed in the order of entry. P-2 counts equal the
-//! sums over the entries.
+//! Invariants: P-1 the parked requests of one session are removed in the order in which they were parked. P-2
+//! the counts of the parking equal the sums over its entries.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -43,7 +43,7 @@ impl Waiting {
         }
     }
 
-    /// Whether a node of a Redis Cluster has redirected it.
+    /// Whether a node of a Redis Cluster has redirected the request.
     pub(super) fn is_redirected(&self) -> bool {
         matches!(self, Self::Retry(request) if request.redirections > 0)
     }
@@ -105,7 +105,7 @@ impl<S> Parking<S> {
         !self.followers.is_empty() && self.followers.contains(&session)
     }
 
-    /// Whether so many further requests and bytes fit.
+    /// Whether this many further requests and bytes fit.
     pub(super) fn has_room(&self, requests: usize, bytes: usize) -> bool {
         self.fits(self.limits, requests, bytes)
     }

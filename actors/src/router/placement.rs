@@ -1,9 +1,10 @@
 //! New placement rules take effect on a worker. All slots are held meanwhile.
 //!
-//! Sessions compute the slots of requests, so those that wait have the slots of the old rules. They get new ones here.
-//! Requests on connections of their own compute their slots for each reservation.
+//! Sessions compute the slots of requests, so waiting requests have the slots of the old rules. This module
+//! computes their slots again. Requests on connections of their own compute their slots for each reservation.
 //!
-//! Invariant R-5: no request is sent with a slot of earlier rules.
+//! Invariant R-5: no request is sent with a slot that was computed from earlier placement rules, because that
+//! slot may lead to the wrong server.
 
 use command::{Args, FanOutRequest, Plan};
 use routing::SlotId;
@@ -35,7 +36,8 @@ impl RouterActor {
         }
     }
 
-    /// Called before the table is compiled.
+    /// Installs new rules, and computes the slots of the parked requests again. Called before the table is
+    /// compiled.
     pub(super) fn set_rules(&mut self, rules: &RuleSet) {
         take_batches(self);
         self.table.set_rules(rules.clone());

@@ -13,10 +13,11 @@
 //!
 //! When the slot table has new primaries for all requests of a queue, they are sent at once, like new requests.
 //!
-//! ORDER: a node refuses the requests for a slot in their order, so the queue has this order, too. New requests of
-//! the client are parked until its queue has been removed. The queue starts when the node has answered all requests that the
-//! client has sent to it. If it has executed a later one with the same key, the refused one fails
-//! (`backend_conn/refused.rs`). The session avoids that where it would be common (`session/key_order.rs`).
+//! ORDER: a node refuses the requests for a slot in their order, so the queue has this order, too. New
+//! requests of the client are parked until its queue has been removed. The queue starts when the node has
+//! answered all requests that the client has sent to it. If the node has executed a later request with the
+//! same key, the refused request fails (`backend_conn/refused.rs`). The session avoids that where it would be
+//! common (`session/key_order.rs`).
 //!
 //! Bounds: the requests in the queues hold credit of their session.
 
@@ -58,7 +59,7 @@ impl Handler<ReleaseParked> for RouterActor {
     }
 }
 
-/// The redirected request of a client has its reply: its next one can be sent.
+/// Sends the next request of a client, after its redirected request has got its reply.
 pub(super) fn end(router: &mut RouterActor, session: usize) {
     let Some(queue) = router.redirected.queues.get_mut(&session) else { return };
     if let Some(sent) = queue.in_flight.take() {
@@ -202,7 +203,7 @@ fn send_next(router: &mut RouterActor, session: usize) {
             && matches!(routes.of_slot(slot), SlotRoute::Backends(_))
             && table.assignment(slot).primary != refused.owner
     };
-    let are_new = queue.has_moved(now_ms, has_moved);
+    let have_new_primaries = queue.has_moved(now_ms, has_moved);
     let reply_to = queue.reply_to.clone();
     let progress_ms = queue.progress_ms;
     while let Some(next) =
@@ -217,7 +218,7 @@ fn send_next(router: &mut RouterActor, session: usize) {
                 queue.has_expired |= failure != RequestFailure::Overtaken;
             }
             batch.fail(next.request.ticket, next.request.part, failure);
-        } else if are_new {
+        } else if have_new_primaries {
             router.retry(&mut batch, ForwardRequest { redirections: 0, ..next.request });
         } else {
             return send_alone(router, batch, next);
@@ -233,7 +234,7 @@ fn batch_of(reply_to: &ReplyTo, refused: &Refused, progress_ms: u64) -> BatchCon
     batch
 }
 
-/// Sends a request, for whose reply the other ones of its client wait.
+/// Sends one request. The other requests of its client wait for its reply.
 fn send_alone(router: &mut RouterActor, mut batch: BatchContext, refused: Refused) {
     let is_split = refused.redirection == Some(Redirection::Later)
         && by_key::send(router, &batch.reply_to, &refused);

@@ -62,7 +62,7 @@ struct Shared {
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        // Without a wait, its task need not run again.
+        // If nobody waits for a recall, no task has to be woken.
         if Arc::strong_count(&self.recall) > 1 {
             self.recall.finish();
         }
@@ -99,7 +99,7 @@ impl Reservation {
         self.migrating.iter().map(|slot| (*slot, self.shared.server.clone()))
     }
 
-    /// Its slots, in order.
+    /// The reserved slots, in order.
     pub(crate) fn slots(&self) -> &[SlotId] {
         &self.shared.slots
     }
@@ -108,7 +108,8 @@ impl Reservation {
         self.shared.slots.binary_search(&slot).is_ok()
     }
 
-    /// Waits until the holder must do at least this. Returns false if the reservation was dropped before.
+    /// Waits until the holder must do at least what `at_least` says. Returns false if the reservation was
+    /// dropped before.
     pub(crate) fn recalled(&self, at_least: Recall) -> impl Future<Output = bool> + use<> {
         let recall = Arc::clone(&self.shared.recall);
         async move { recall.reached(at_least).await }

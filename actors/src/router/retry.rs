@@ -15,7 +15,7 @@ use crate::backend_conn::ForwardRequest;
 use crate::message::client_error::RequestFailure;
 use crate::worker::Worker;
 
-/// The next step for such a read.
+/// The next step for a request that is routed again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RetryRoute {
     Backend(BackendIndex),
@@ -67,7 +67,7 @@ impl RouterActor {
     pub(super) fn retry_route_of_slots(&self, slots: impl Iterator<Item = SlotId>) -> RetryRoute {
         let mut found: Option<RetryRoute> = None;
         let mut failure = None;
-        // INVARIANT R-4.
+        // INVARIANT R-4: no request is sent after the lease of the slots has expired.
         if self.is_lease_over {
             return RetryRoute::Wait;
         }

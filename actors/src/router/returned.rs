@@ -6,8 +6,9 @@
 //!       └────────────────────────────────────────────────┘
 //! ```
 //!
-//! They are older than all parked requests of their clients for the same slots, and all later ones wait behind them
-//! (INVARIANT R-6). Requests for slots that migrate key by key fail, because later ones may wait in the migrator.
+//! Returned requests are older than all parked requests of their clients for the same slots, and all later
+//! requests wait behind them (INVARIANT R-6). Requests for slots that migrate key by key fail, because later
+//! ones may wait in the migrator.
 //!
 //! Bounds: those of `parking`.
 
@@ -69,7 +70,8 @@ impl RouterActor {
         }
     }
 
-    /// The current slots of all its keys. They may have got different servers since it was routed (INVARIANT R-2).
+    /// The current slots of all keys of a returned request. These slots may have got different servers since
+    /// the request was routed (INVARIANT R-2).
     fn slots_of_returned(&self, batch: &BatchContext, request: &ForwardRequest) -> Vec<SlotId> {
         let keys = self.worker.keys_of(&batch.data);
         if keys.names.is_empty() {

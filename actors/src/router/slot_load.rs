@@ -4,9 +4,9 @@
 //! batches:   x . . . x . . x . . . . x        x: counted, with the mean distance as weight
 //! ```
 //!
-//! With few requests, every batch is counted. With many, about [`BATCHES_PER_TICK`] batches per tick
-//! are. Their distance is random, so that clients that send in turns are counted alike. A batch that is
-//! not counted costs a decrement.
+//! With few requests, every batch is counted. With many, about [`BATCHES_PER_TICK`] batches per tick are. The
+//! distance between counted batches is random, so that clients that send in turns are counted alike. A batch
+//! that is not counted costs a decrement.
 
 use routing::SlotId;
 

@@ -15,7 +15,7 @@ use crate::worker::Worker;
 /// with 16 bits.
 pub(super) const KEYS_SPLIT_MAX: usize = 32 * 1024;
 
-/// The most memory that is reserved for the parts of a batch with the first one.
+/// The most memory that is reserved for the parts of a batch when its first request is split.
 const RESERVED_BYTES_MAX: usize = 8 * 1024;
 
 impl RouterActor {

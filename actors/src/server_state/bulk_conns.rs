@@ -36,7 +36,7 @@ impl BulkConns {
         self.state(class).is_some_and(|state| state.get() == State::Ready)
     }
 
-    /// Calls `open` for each requested class. It returns whether all connections of the class are ready.
+    /// Calls `open` for each requested class. `open` returns whether all connections of the class are ready.
     pub(crate) fn update(&self, mut open: impl FnMut(ReplyClass) -> bool) {
         for (class, state) in CLASSES.into_iter().zip(&self.0) {
             if state.get() != State::Unused {

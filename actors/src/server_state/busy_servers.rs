@@ -1,7 +1,8 @@
 //! The servers that a script or a function blocks.
 //!
-//! Such a server answers every request with BUSY. That includes requests that the proxy answers itself, such as
-//! PING, and requests between MULTI and EXEC, which the proxy only queues. So the proxy has to know it.
+//! Such a server answers every request with BUSY. That includes requests that the proxy answers itself, such
+//! as PING, and requests between MULTI and EXEC, which the proxy only queues. So the proxy has to know which
+//! servers are busy.
 //!
 //! ```text
 //! a reply is late (BackendConnActor) ─► a task: PING on a new connection ─► BUSY: again after a moment
@@ -30,7 +31,8 @@ const CHECK_PERIOD_MS: u64 = 1000;
 /// The pause before a busy server is asked again.
 const BUSY_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long a server may take to answer. Until a script has run for `busy-reply-threshold`, it does not.
+/// How long a server may take to answer. A server does not answer until its script has run for
+/// `busy-reply-threshold`.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The limit for the answer to PING.
@@ -43,7 +45,7 @@ struct Server {
     is_checking: bool,
     /// When the next task may start, in milliseconds since the start of the proxy.
     next_ms: u64,
-    /// Its answer, if it is busy.
+    /// The answer of the server, if it is busy.
     refusal: Option<Box<str>>,
 }
 
@@ -108,10 +110,10 @@ impl BusyServers {
             }
             server.refusal = refusal;
         }
-        self.count(&list);
+        self.update_is_any(&list);
     }
 
-    /// A server has answered a late request, so its script has ended.
+    /// Notes that a server has answered a late request, so its script has ended.
     #[cold]
     pub(crate) fn clear(&self, addr: &BackendAddr) {
         let mut list = self.list();
@@ -120,10 +122,10 @@ impl BusyServers {
         {
             server.next_ms = 0;
         }
-        self.count(&list);
+        self.update_is_any(&list);
     }
 
-    fn count(&self, list: &[Server]) {
+    fn update_is_any(&self, list: &[Server]) {
         let is_any = list.iter().any(|server| server.refusal.is_some());
         self.is_any.store(is_any, Ordering::Relaxed);
     }

@@ -1,6 +1,8 @@
-//! The name of the connections to servers. By it, a move distinguishes the proxies that take part from other clients of its source.
+//! The name of the connections to servers. A move uses this name to distinguish the proxies that take part
+//! from other clients of its source.
 //!
-//! A server may refuse the name, and another kind of proxy may close the connection. It is then used without one.
+//! A server may refuse the name, and another kind of proxy may close the connection. The proxy then uses a
+//! connection without a name.
 //!
 //! Bounds: one entry for each server that has refused the name.
 
@@ -14,7 +16,7 @@ use routing::BackendAddr;
 #[derive(Debug, Default)]
 pub struct ConnectionName {
     name: OnceLock<String>,
-    /// The servers with connections that lack it, and whether each would refuse it again.
+    /// The servers with connections that lack the name, and whether each server would refuse the name again.
     unnamed: Mutex<BTreeMap<BackendAddr, bool>>,
 }
 
@@ -78,7 +80,8 @@ impl ConnectionName {
             }
             Err(_) => false,
         };
-        // The server may have closed this one. If it refuses all clients, the caller needs its reason.
+        // The server may have closed this connection. If the server refuses all clients, the caller needs its
+        // reason.
         drop(client);
         connect().await.inspect(|_| _ = self.unnamed().insert(addr.clone(), is_lasting))
     }

@@ -25,7 +25,7 @@ pub struct Expectation {
     pub holds_ms: BTreeMap<BackendAddr, u64>,
     /// The epoch of the leader, and a number that increases in this epoch.
     pub number: (u64, u64),
-    /// When it ends.
+    /// When the expectation ends.
     pub until: Instant,
 }
 
@@ -49,7 +49,8 @@ impl State {
 }
 
 impl ExpectedPrimaries {
-    /// Replaces the expectation, unless it is newer than this one. Returns whether the run ids have changed.
+    /// Replaces the expectation, unless the current one is newer than `new`. Returns whether the run ids have
+    /// changed.
     pub fn set(&self, new: Expectation) -> bool {
         let mut state = self.state();
         let is_changed = match state.current() {

@@ -13,8 +13,9 @@ use tokio::time::Instant;
 use crate::message::conn_mode::ConnMode;
 use crate::stats::log_limit::LogLimit;
 
-/// Idle connections per server and mode. All consumers of a queue may be between two pops at the same time, and should not
-/// need new connections afterwards. The most recent one is used first, so those that are not needed time out.
+/// The most idle connections per server and mode. All consumers of a queue may be between two pops at the
+/// same time, and should not need new connections afterwards. The most recent one is used first, so those
+/// that are not needed time out.
 const IDLE_MAX: usize = 256;
 
 /// How long an idle connection is kept.
@@ -39,16 +40,16 @@ pub(crate) struct IdleConns {
 #[derive(Debug)]
 pub(crate) struct OpenConn {
     pub(crate) client: RedisClient,
-    /// When its opening began.
+    /// When the proxy began to open the connection.
     pub(crate) opened: Instant,
     /// The server refuses RESP3, so its replies must be converted.
     pub(crate) is_converting: bool,
-    /// Its id on the server, for CLIENT UNBLOCK, after the first query. The inner value is `None` if the
-    /// server does not accept this command.
+    /// The id of the connection on the server, for CLIENT UNBLOCK, after the first query. The inner value is
+    /// `None` if the server does not accept this command.
     pub(crate) id: Option<Option<i64>>,
     /// The run id of the server, if it has a host name. It is read together with `id`.
     pub(crate) run_id: Option<Box<str>>,
-    /// See `DedicatedConn::own_rules`.
+    /// The rules of the proxy's own user, and when they were read on this connection.
     pub(crate) own_rules: Option<(Instant, Vec<Vec<u8>>)>,
 }
 
@@ -77,7 +78,7 @@ impl IdleConns {
     pub(crate) fn take(&self, key: &ConnKey) -> Option<OpenConn> {
         let mut conns = self.conns.borrow_mut();
         let idle = conns.get_mut(key)?;
-        // The server may have closed it meanwhile.
+        // The server may have closed a connection meanwhile.
         let mut conns = std::iter::from_fn(|| idle.pop()).map(|(_, conn)| conn);
         conns.find_map(|mut conn| conn.client.is_idle().then_some(conn))
     }

@@ -58,7 +58,7 @@ impl InSyncSets {
         self.is_on.load(Ordering::SeqCst)
     }
 
-    /// Returns when writes need a confirmation.
+    /// Waits until writes need a confirmation.
     pub async fn until_on(&self) {
         loop {
             let changed = self.changed.notified();
@@ -166,7 +166,7 @@ impl InSyncSets {
         Ok(())
     }
 
-    /// No process of this proxy uses earlier sets than these.
+    /// Notes that no process of this proxy uses earlier sets than these.
     pub fn settle(&self, form: &DurabilityForm) {
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
         table.is_new &= table.form != *form;

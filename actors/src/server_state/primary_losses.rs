@@ -11,7 +11,8 @@ use crate::client::handed_client::HandedWrites;
 pub struct PrimaryLosses(AtomicU64);
 
 impl PrimaryLosses {
-    /// Notes a sign, before another process gets the requests of that primary.
+    /// Notes a sign that a primary has failed. Called before another process gets the requests of that
+    /// primary.
     pub fn note(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }

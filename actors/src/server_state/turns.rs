@@ -24,7 +24,7 @@ use routing::{Direction, Directions};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MoveTurns(Arc<Mutex<Queue<Recipient<TurnFreed>>>>);
 
-/// The turn for one command that moves keys. It ends when this is dropped.
+/// The turn for one command that moves keys. The turn ends when this value is dropped.
 pub(crate) struct MoveTurn {
     turns: MoveTurns,
     direction: Direction,

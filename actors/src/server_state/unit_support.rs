@@ -1,8 +1,9 @@
 //! Which servers may get a [unit](crate::message::unit) on a shared connection.
 //!
-//! Its requests are sent without waiting for the reply to MULTI. So the server must accept MULTI in every state, and must end the
-//! transaction if it refuses EXEC. Servers do that since Redis 6.2, which is also the first version that accepts HELLO without
-//! arguments. The user of the proxy needs the permission, too.
+//! The requests of a unit are sent without waiting for the reply to MULTI. So the server must accept MULTI in
+//! every state, and must end the transaction if it refuses EXEC. Servers do that since Redis 6.2, which is
+//! also the first version that accepts HELLO without arguments. The user of the proxy needs the permission,
+//! too.
 //!
 //! A server is checked on its first use, and again after a shared connection to it was lost or late.
 //!
@@ -15,7 +16,8 @@ use crate::stats::slow_log::BackendId;
 
 const CHECK_PERIOD_MS: u64 = 10_000;
 
-/// Longer than a tick, with which a connection that is still late repeats its report.
+/// The pause before a server is checked again after a loss or a late reply. It is longer than a tick, because
+/// a connection that is still late repeats its report with each tick.
 const RECOVERY_MS: u64 = 200;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,19 +32,19 @@ enum Support {
 pub(crate) struct UnitSupport(RefCell<HashMap<BackendId, Support>>);
 
 impl UnitSupport {
-    /// The server has to be checked again, after a pause that shows whether it has recovered.
+    /// Requires a new check of the server, after a pause that shows whether it has recovered.
     pub(crate) fn forget(&self, server: BackendId, now_ms: u64) {
         if let Some(support) = self.0.borrow_mut().get_mut(&server) {
             *support = Support::Unknown(now_ms + RECOVERY_MS);
         }
     }
 
-    /// The server has passed its check.
+    /// Notes that the server has passed its check.
     pub(crate) fn confirm(&self, server: BackendId) {
         self.0.borrow_mut().insert(server, Support::Proven);
     }
 
-    /// Whether it has passed. Calls `begin_check` if a check is due.
+    /// Whether the server has passed its check. Calls `begin_check` if a check is due.
     pub(crate) fn is_proven(
         &self,
         server: BackendId,

@@ -17,7 +17,7 @@ const TOO_LARGE: &str = "ERR the replies of the servers are larger than session_
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AnswerLimits {
     pub(super) dialect: Dialect,
-    /// The bytes of all replies.
+    /// The most bytes of all replies together.
     pub(super) bytes_max: usize,
 }
 

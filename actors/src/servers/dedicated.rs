@@ -1,8 +1,8 @@
 //! Connections to servers that belong to one client for some time.
 //!
-//! Transactions with WATCH and blocking commands change the state of their connection, so they cannot
-//! use the shared ones. A connection that is clean after its last request returns to the pool of the
-//! worker; any other one is closed. So are all idle connections to a server that has become a replica.
+//! Transactions with WATCH and blocking commands change the state of their connection, so they cannot use the
+//! shared ones. A connection that is clean after its last request returns to the pool of the worker; any
+//! other one is closed. All idle connections to a server are closed when it has become a replica.
 //!
 //! Bounds: at most one connection per client.
 
@@ -32,11 +32,11 @@ use crate::worker::{Shared, Worker};
 
 const CLIENT_ID: &[u8] = b"*2\r\n$6\r\nCLIENT\r\n$2\r\nID\r\n";
 
-/// Has no effect, because no connection has this id.
+/// A request that has no effect, because no connection has this id.
 const UNBLOCK_NONE: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nUNBLOCK\r\n$1\r\n0\r\n";
 
-/// Has no effect, but waits like a write while the server pauses those, for example during a failover. Redis 7 crashes
-/// if CLIENT UNBLOCK names a client that waits for the end of a pause.
+/// A request that has no effect, but waits like a write while the server pauses writes, for example during a
+/// failover. Redis 7 crashes if CLIENT UNBLOCK names a client that waits for the end of a pause.
 const AFTER_PAUSE: &[u8] = b"*3\r\n$7\r\nEVALSHA\r\n$1\r\n0\r\n$1\r\n0\r\n";
 
 /// The pause before the server is asked again to unblock a command that may not have arrived yet.
@@ -53,7 +53,7 @@ pub(crate) struct DedicatedConn {
     conn: OpenConn,
     /// The server has answered as a replica.
     is_demoted: bool,
-    /// It may be logged in as this user instead of that of the proxy.
+    /// The connection may be logged in as this user instead of the proxy's own user.
     script_user: Option<Arc<Credentials>>,
     /// Kept as long as requests may be in flight.
     pub(crate) reservation: Reservation,
@@ -179,8 +179,8 @@ impl DedicatedConn {
         }
     }
 
-    /// If this is the reply to a write, waits until the in-sync replicas have the write. It does not borrow the connection, whose
-    /// reservation would delay slot updates.
+    /// If this is the reply to a write, waits until the in-sync replicas have the write. The future does not
+    /// borrow the connection, whose reservation would delay slot updates.
     pub(crate) fn confirmation(
         &self,
         is_write: bool,
@@ -353,8 +353,8 @@ impl DedicatedConn {
         }
     }
 
-    /// Closes the sending side, and returns the reply to a command that the server has executed before. It discards one that
-    /// is blocked or paused. The caller sets the time limit.
+    /// Closes the sending side, and returns the reply to a command that the server has executed before. The
+    /// server discards a command that is blocked or paused. The caller sets the time limit.
     pub(crate) async fn last_reply(&mut self) -> Option<Bytes> {
         // The reply may have arrived even if this fails.
         let _ = self.conn.client.close_write().await;
@@ -377,7 +377,7 @@ impl DedicatedConn {
         Ok(())
     }
 
-    /// A request of the client has selected another database.
+    /// Notes that a request of the client has selected another database.
     pub(crate) fn note_database(&mut self, database: u16) {
         self.key.1.database = database;
     }
@@ -424,7 +424,8 @@ fn is_of_replica(reply: &[u8]) -> bool {
         || memchr::memmem::find(reply, b"\n-READONLY ").is_some()
 }
 
-/// The last open files are reserved for the shared connections and the admin API (INVARIANT Z-2).
+/// Reports that no file descriptor is left for a connection of one client. The last descriptors are reserved
+/// for the shared connections and the admin API (INVARIANT Z-2).
 fn report_lack_of_files(worker: &Worker, addr: &BackendAddr) -> RequestFailure {
     let cause = "the proxy has no open file left for a blocking command or a transaction: \
                  raise its limit of open files";

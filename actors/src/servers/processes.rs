@@ -1,7 +1,8 @@
 //! Notices that a host name leads to another server than the one on which a blocked command waits.
 //!
-//! A server that hangs keeps its connections open. The shared ones time out and resolve the name again, but a blocked command has
-//! no time limit. So it compares the run id of its server with the one that the shared connections reach.
+//! A server that hangs keeps its connections open. The shared ones time out and resolve the name again, but a
+//! blocked command has no time limit. So the command compares the run id of its server with the one that the
+//! shared connections reach.
 //!
 //! Bounds: one request per worker, host name and [`PERIOD`], while a command has waited for that long.
 

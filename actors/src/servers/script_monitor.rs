@@ -1,4 +1,5 @@
-//! Adds the commands that scripts execute to the lines for a monitoring client. Only the servers have them.
+//! Adds the commands that scripts execute to the lines for a monitoring client. Only the servers see these
+//! commands.
 //!
 //! A task has a connection with MONITOR to each server. Before it passes on lines of the proxy, it sends PING on
 //! these connections and reads up to the replies. So the commands of a script that has ended precede later requests.

@@ -4,8 +4,8 @@
 //! a call is due ─► it waits ─► MONITOR ─► the call is sent ─► its commands ─► PING ─► the connection is closed
 //! ```
 //!
-//! Bounds: one connection per worker and server. After the last call that it waits for, it lasts for [`LINGER`], or for
-//! [`WAIT_MAX`] if that does not arrive. A call is delayed by [`DELAY_MAX`] at most.
+//! Bounds: one connection per worker and server. After the last call that it waits for, it lasts for
+//! [`LINGER`], or for [`WAIT_MAX`] if that call does not arrive. A call is delayed by [`DELAY_MAX`] at most.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -29,7 +29,8 @@ const DELAY_MAX: Duration = Duration::from_secs(1);
 const LINGER: Duration = Duration::from_millis(10);
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// How long a server is not watched after an error. One that refuses MONITOR logs each attempt.
+/// How long a server is not watched after an error. A server that refuses MONITOR logs each attempt, so the
+/// pause after a refusal is longer.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(5);
 const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(600);
 
@@ -45,17 +46,18 @@ const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 
 /// The servers that a worker watches, or has recently failed to watch.
 #[derive(Default)]
-pub(crate) struct ScriptObservers(RefCell<HashMap<BackendAddr, Rc<Wishes>>>);
+pub(crate) struct ScriptObservers(RefCell<HashMap<BackendAddr, Rc<WatchRequests>>>);
 
-struct Wishes {
+struct WatchRequests {
     /// MONITOR runs, or has failed.
     has_begun: watch::Sender<bool>,
-    /// Each with its first key.
+    /// The calls that the observer waits for, each with its first key.
     awaited: RefCell<Vec<(ScriptName, Vec<u8>)>>,
     last: Cell<Instant>,
 }
 
-/// Has a call observed. It must not be sent before the result is ready.
+/// Requests that a call of a script is observed. If a future is returned, the call must not be sent before
+/// the future is ready.
 #[cold]
 pub(crate) fn observe(
     worker: &Rc<Worker>,
@@ -64,8 +66,8 @@ pub(crate) fn observe(
     key: &[u8],
 ) -> Option<impl Future<Output = ()> + use<>> {
     let mut all = worker.servers.observers.0.borrow_mut();
-    let wishes = all.entry(server.clone()).or_insert_with(|| {
-        let wishes = Rc::new(Wishes {
+    let watch_requests = all.entry(server.clone()).or_insert_with(|| {
+        let watch_requests = Rc::new(WatchRequests {
             has_begun: watch::Sender::new(false),
             awaited: RefCell::default(),
             last: Cell::new(Instant::now()),
@@ -74,19 +76,19 @@ pub(crate) fn observe(
         let observer = ScriptObserver {
             worker: Rc::clone(worker),
             server: server.clone(),
-            wishes: Rc::clone(&wishes),
+            watch_requests: Rc::clone(&watch_requests),
             call: None,
             table,
         };
         net::spawn(observer.run());
-        wishes
+        watch_requests
     });
-    wishes.last.set(Instant::now());
-    if wishes.awaited.borrow().len() < AWAITED_MAX {
-        wishes.awaited.borrow_mut().push((name, key.to_vec()));
+    watch_requests.last.set(Instant::now());
+    if watch_requests.awaited.borrow().len() < AWAITED_MAX {
+        watch_requests.awaited.borrow_mut().push((name, key.to_vec()));
     }
-    let mut has_begun = wishes.has_begun.subscribe();
-    if *wishes.has_begun.borrow() {
+    let mut has_begun = watch_requests.has_begun.subscribe();
+    if *watch_requests.has_begun.borrow() {
         return None;
     }
     Some(async move {
@@ -97,7 +99,7 @@ pub(crate) fn observe(
 struct ScriptObserver {
     worker: Rc<Worker>,
     server: BackendAddr,
-    wishes: Rc<Wishes>,
+    watch_requests: Rc<WatchRequests>,
     /// The call whose commands arrive.
     call: Option<ScriptCall>,
     /// The version of the rules and the slots at the start.
@@ -107,9 +109,9 @@ struct ScriptObserver {
 impl ScriptObserver {
     async fn run(mut self) {
         let conn = within(DELAY_MAX, self.connect()).await;
-        self.wishes.has_begun.send_replace(true);
+        self.watch_requests.has_begun.send_replace(true);
         match conn {
-            // A call that it has missed stays unobserved.
+            // A call that the observer has missed stays unobserved.
             Ok(conn) => drop(self.read(conn).await),
             Err(error) => {
                 debug!(self.worker.log, "cannot watch the keys of scripts";
@@ -135,9 +137,10 @@ impl ScriptObserver {
         conn.execute(&[b"MONITOR"]).await.map(|_| conn)
     }
 
-    /// Asks once for each awaited script whose text no client has sent. Valkey 8 and later show it, and other servers refuse.
+    /// Asks once for each awaited script whose text no client has sent. Valkey 8 and later show the text, and
+    /// other servers refuse.
     async fn fetch_texts(&self, conn: &mut RedisClient) -> Result<(), ClientError> {
-        let awaited = self.wishes.awaited.borrow().clone();
+        let awaited = self.watch_requests.awaited.borrow().clone();
         for (name, _) in awaited {
             let is_wanted = self.worker.key_uses().known_script(&name).is_some_and(|script| {
                 script.lacks_text() && !std::mem::replace(&mut script.is_server_asked, true)
@@ -156,8 +159,8 @@ impl ScriptObserver {
     async fn read(&mut self, mut conn: RedisClient) -> Result<(), ClientError> {
         let mut is_asking = false;
         for _ in 0..LINES_MAX {
-            let is_awaiting = !self.wishes.awaited.borrow().is_empty();
-            let end = self.wishes.last.get() + if is_awaiting { WAIT_MAX } else { LINGER };
+            let is_awaiting = !self.watch_requests.awaited.borrow().is_empty();
+            let end = self.watch_requests.last.get() + if is_awaiting { WAIT_MAX } else { LINGER };
             if Instant::now() >= end {
                 break;
             }
@@ -205,10 +208,10 @@ impl ScriptObserver {
         if let Some(script) = self.worker.key_uses().known_script(&name) {
             script.known.is_observed = true;
         }
-        let mut awaited = self.wishes.awaited.borrow_mut();
+        let mut awaited = self.watch_requests.awaited.borrow_mut();
         if let Some(place) = awaited.iter().position(|one| one.0 == name && one.1 == first_key) {
             awaited.swap_remove(place);
-            self.wishes.last.set(Instant::now());
+            self.watch_requests.last.set(Instant::now());
         }
     }
 

@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// How many pauses a command waits for the address of a node that the proxy has not seen yet.
 const PAUSES_MAX: usize = 100;
 
-/// How many pauses it waits while two nodes claim a slot. After that, both count.
+/// How many pauses a command waits while two nodes claim a slot. After that, both nodes count.
 const DOUBLE_CLAIM_PAUSES_MAX: usize = 6;
 
 /// The errors of a node that never answers CLUSTER NODES to the proxy.

@@ -15,7 +15,8 @@ const LABELS_MAX: usize = 1000;
 /// Longer names are cut.
 const LABEL_BYTES_MAX: usize = 128;
 
-/// No user and no client can have this name, because it contains a space.
+/// The label of all clients beyond the limit of labels. No user and no client can have this name, because it
+/// contains a space.
 pub const OTHERS: &str = "(all others)";
 
 /// What some clients have caused during a measurement.
@@ -85,7 +86,8 @@ pub(crate) trait Labelled {
 pub(crate) struct ClientLoads {
     is_measuring: Cell<bool>,
     deadline_ms: Cell<u64>,
-    /// By the id of the client. Its user and its name are read at the end, because its first requests may set them.
+    /// The load of each connected client, by its id. Its user and its name are read at the end, because its
+    /// first requests may set them.
     connected: RefCell<BTreeMap<u64, Load>>,
     /// The clients that have left meanwhile.
     departed: RefCell<LoadTables>,
@@ -131,7 +133,7 @@ impl ClientLoads {
         }
     }
 
-    /// Ends the measurement, and returns its result. `None`: it has expired.
+    /// Ends the measurement, and returns its result. Returns `None` if the measurement has expired.
     pub(crate) fn finish<'c, C: Labelled + 'c>(
         &self,
         clients: impl Iterator<Item = &'c C>,
@@ -148,7 +150,8 @@ impl ClientLoads {
         for (client, load) in clients {
             tables.add_client(client, Load { connections: 1, ..load });
         }
-        // These have their own limit, so that many idle clients cannot hide a busy one that reconnects.
+        // Departed clients have their own limit, so that many idle clients cannot hide a busy one that
+        // reconnects.
         let departed = self.departed.take();
         for (user, load) in departed.users {
             tables.users.entry(user).or_default().add(load);

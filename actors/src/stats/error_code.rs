@@ -8,7 +8,7 @@
 
 use crate::stats::counter::Counter;
 
-/// The codes of Redis, sorted. The last one stands for all others.
+/// The codes of Redis, sorted. The last entry stands for all other codes.
 const CODES: [&str; 29] = [
     "ASK",
     "BUSY",

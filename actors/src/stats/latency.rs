@@ -87,7 +87,7 @@ impl Histogram {
         self.sum_us.value()
     }
 
-    /// A copy.
+    /// A copy of the current counts.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         let counts = self.bins.iter().map(Counter::value).collect();

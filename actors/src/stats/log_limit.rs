@@ -40,11 +40,12 @@ pub(crate) struct LinesPerSecond {
 }
 
 impl LinesPerSecond {
-    /// `Some` if a line may be written: the number of lines omitted before it.
+    /// Counts a line. If it may be written, returns the number of lines that were omitted before it.
     pub(crate) fn admit(&mut self, max: u32) -> Option<u64> {
         let now = Instant::now();
         if self.since.is_none_or(|since| now - since >= Duration::from_secs(1)) {
-            (self.since, self.admitted) = (Some(now), 0);
+            self.since = Some(now);
+            self.admitted = 0;
         }
         if self.admitted == max {
             self.omitted += 1;

@@ -36,7 +36,7 @@ impl QueueErrors {
         }
     }
 
-    /// The warning, if there was such an error recently.
+    /// The warning, if a client that uses blocking commands has recently got an error from a failed server.
     pub fn warning(&self) -> Option<&'static str> {
         self.state().last.is_some_and(|last| last.elapsed() < KEPT).then_some(WARNING)
     }

@@ -25,19 +25,19 @@ const EXAMPLE_KEY_CHARS_MAX: usize = 24;
 /// Why a command would fail if its keys were on several servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
-    /// Its keys are in several slots.
+    /// The keys of the request are in several slots.
     Keys,
-    /// It is a command of a module, and its keys are unknown or not among its arguments.
+    /// The command belongs to a module, and its keys are unknown or not among its arguments.
     UnknownKeys,
-    /// It uses a search index, and no rule keeps its database in one slot.
+    /// The command uses a search index, and no rule keeps its database in one slot.
     Index,
     /// A BY or GET pattern of SORT selects keys in other slots.
     Patterns,
     /// The keys of the transaction, or of WATCH, are in several slots.
     Transaction,
-    /// It concerns all servers, but is part of a transaction.
+    /// The command concerns all servers, but is part of a transaction.
     AllServers,
-    /// It runs a script or a function. The proxy only sees the keys that it declares.
+    /// The command runs a script or a function. The proxy only sees the declared keys.
     Script,
 }
 
@@ -76,13 +76,13 @@ pub(crate) fn is_whole(keys: &FanOutRequest) -> bool {
 /// A command that would fail with several servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Its full name in lower case.
+    /// The full name of the command, in lower case.
     pub command: String,
-    /// Why it would fail.
+    /// Why the command would fail.
     pub reason: Reason,
     /// The number of such requests since the start.
     pub calls: u64,
-    /// The first of them: the command and its keys, shortened.
+    /// The first such request: the command and its keys, shortened.
     pub example: String,
 }
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// A dashboard asks every second.
+/// How long a refusal is kept. A dashboard asks every second.
 const KEPT_MS: u64 = 2000;
 /// The errors of Redis and Valkey that do not depend on the request, with a part of their text. Scripts use such codes, too.
 const STATE_ERRORS: [(&str, &str); 12] = [
@@ -48,7 +48,8 @@ impl Refusals {
     }
 }
 
-/// The code of an error that shows the state of its server. The rest could be text of a script.
+/// The code of an error that shows the state of its server. Only the code is returned, because the rest could
+/// be text of a script.
 pub(crate) fn state_error(reply: &[u8]) -> Option<&'static str> {
     let (code, part) = STATE_ERRORS.iter().find(|(code, _)| reply.starts_with(code.as_bytes()))?;
     str::from_utf8(reply).ok()?.contains(part).then(|| code.trim_matches(['-', ' ']))

@@ -118,9 +118,9 @@ pub(crate) fn wrapped(now_us: u64) -> u32 {
 pub struct Parts {
     /// From its arrival until it was written to the backend.
     pub queue_us: u32,
-    /// Until its reply was read.
+    /// From the write to the backend until the reply was read.
     pub backend_us: u32,
-    /// Until its reply was written to the client's socket.
+    /// From the read of the reply until it was written to the client's socket.
     pub write_us: u32,
 }
 
@@ -169,7 +169,7 @@ pub struct SlowRequest {
     pub peer: SocketAddr,
     /// The name that the client had set.
     pub client_name: String,
-    /// The backend to which it was sent.
+    /// The backend to which the request was sent.
     pub backend: Option<BackendAddr>,
 }
 
@@ -183,7 +183,7 @@ pub(crate) struct Slow<'a> {
     pub(crate) backend: Option<BackendAddr>,
 }
 
-/// An entry. The entry that replaces it reuses the memory of its texts.
+/// An entry of the slow log. The entry that replaces it reuses the memory of its texts.
 #[derive(Debug)]
 struct Entry {
     id: u64,

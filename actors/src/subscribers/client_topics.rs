@@ -54,7 +54,7 @@ impl ClientTopics {
         self.active.len()
     }
 
-    /// The bytes of their names.
+    /// The bytes of the names of all active topics.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }

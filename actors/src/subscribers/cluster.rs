@@ -20,7 +20,8 @@ use super::topic::Topic;
 use super::{State, Subscribers};
 use crate::stats::slow_log::BackendId;
 
-/// The channels of keyspace notifications begin with these bytes. Those of the fields of hashes since Redis 8.8.
+/// The channels of keyspace notifications begin with these bytes. The notifications about the fields of
+/// hashes (`__subkey...`) exist since Redis 8.8.
 const NOTIFICATIONS: [&[u8]; 6] = [
     b"__keyspace@",
     b"__keyevent@",
@@ -47,7 +48,8 @@ impl Subscribers {
         }
     }
 
-    /// Whether clients get the messages from this node that are no keyspace notifications. Other nodes may send the same ones.
+    /// Whether clients get the messages from this node that are not keyspace notifications. Other nodes may
+    /// send the same ones.
     pub(super) fn is_source_of(&self, kind: TopicKind, node: BackendId) -> bool {
         kind == TopicKind::SlotChannel || self.source.get() == Some(node)
     }

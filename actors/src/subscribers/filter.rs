@@ -31,7 +31,8 @@ use crate::stats::slow_log::BackendId;
 /// How long a node of a Redis Cluster may take to tell its slots.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A change of the role closes the connections of a server, so it may also close that of a question.
+/// A change of the role closes the connections of a server, so it may also close the connection of a
+/// question. This is the most attempts to ask for the role.
 const ROLE_QUESTIONS_MAX: usize = 3;
 
 /// Decides which messages of one server reach the clients.
@@ -42,15 +43,15 @@ pub(super) struct Filter<'s> {
     id: BackendId,
     /// The slots at the time at which the server has sent the next message.
     layout: Layout,
-    /// Placement rules were pending at this time.
+    /// Placement rules were pending when the server sent the next message.
     has_pending_rules: bool,
-    /// Set if the server had been replaced at this time.
+    /// Set if the server had been replaced when it sent the next message.
     replaced_in: Option<Rc<Succession>>,
     /// The replaced server is a replica, or did not answer the question.
     is_replica: bool,
     /// The last answer of a node of a cluster; `None` if it has given none.
     view: Option<NodeView>,
-    /// The slots have not been updated since that answer.
+    /// The slots have not been updated since the answer in `view`.
     is_view_current: bool,
     /// The connection for questions to a node.
     questions: Option<RedisClient>,
@@ -74,7 +75,7 @@ impl<'s> Filter<'s> {
         }
     }
 
-    /// All messages from before an update of the slots have arrived.
+    /// Switches to a new layout, after all messages from before the update of the slots have arrived.
     pub(super) fn advance(&mut self, layout: Layout) {
         self.layout = layout;
         self.has_pending_rules = self.subscribers.worker.servers.rules_wait_end_ms.get().is_some();
@@ -103,7 +104,8 @@ impl<'s> Filter<'s> {
         } else {
             for _ in 0..ROLE_QUESTIONS_MAX {
                 let answer = demotions::is_replica(worker, self.addr).await;
-                // A server that has ended or hangs may have repeated messages before. One that refuses INFO lives.
+                // A server that has ended or hangs may have repeated messages before. A server that refuses
+                // INFO is still running.
                 self.is_replica = !matches!(answer, Ok(false) | Err(ClientError::Refused { .. }));
                 if !matches!(answer, Err(ClientError::Closed | ClientError::Io(_))) {
                     break;
@@ -113,9 +115,9 @@ impl<'s> Filter<'s> {
     }
 
     async fn ask_node(&mut self) -> Result<Option<NodeView>, ClientError> {
-        let open_one =
+        let idle_client =
             self.questions.take().and_then(|mut client| client.is_idle().then_some(client));
-        let mut client = match open_one {
+        let mut client = match idle_client {
             Some(client) => client,
             None => open(&self.subscribers.worker, self.addr).await?,
         };
@@ -165,7 +167,7 @@ impl<'s> Filter<'s> {
         slot: Option<SlotId>,
         encoded: &[u8],
     ) -> bool {
-        // Before the reply to the PING after the update, it may have sent the message as a primary.
+        // Before the reply to the PING after the update, the server may have sent the message as a primary.
         let may_be_own = self.replaced_in.is_none();
         if slot.is_some_and(|slot| !may_be_own || !self.had_in_table(slot)) {
             return false;
@@ -201,7 +203,8 @@ impl<'s> Filter<'s> {
         })
     }
 
-    /// The server of an outdated connection has refused a write, and new connections no longer reach it.
+    /// Whether the server counts as a replica. That includes the server of an outdated connection: it has
+    /// refused a write, and new connections no longer reach it.
     fn is_replica(&self) -> bool {
         self.is_replica || self.link.is_outdated.get()
     }

@@ -1,6 +1,7 @@
 //! Closes the subscribers that may have missed a message, because a connection to a server has ended (decision 24).
 //!
-//! Applications take an open subscription for a proof that they have missed nothing, and reload their state after a reconnect.
+//! Applications take an open subscription as proof that they have missed nothing, and reload their state
+//! after a reconnect.
 //!
 //! | after the gap, the server                       | the subscribers                                       |
 //! |-------------------------------------------------|-------------------------------------------------------|
@@ -38,7 +39,7 @@ pub(super) struct Gap {
 }
 
 impl Gap {
-    /// `run_id` is that of the process to which the last connection has led.
+    /// Begins a gap. `run_id` identifies the process that the last connection has reached.
     pub(super) fn new(
         subscribers: &Subscribers,
         addr: &BackendAddr,
@@ -56,7 +57,7 @@ impl Gap {
         }
     }
 
-    /// A server with slots has lost its connection, or has not accepted one.
+    /// Notes that a server with slots has lost its connection, or has not accepted a new one.
     pub(super) fn note_failure(&mut self, subscribers: &Subscribers, error: &ClientError) {
         let worker = &subscribers.worker;
         if !self.is_counted && !subscribers.state.borrow().topics.is_empty() {
@@ -77,7 +78,7 @@ impl Gap {
         }
     }
 
-    /// The server is connected again, and still has slots.
+    /// Ends the gap when the server is connected again, and still has slots.
     pub(super) fn end(self, subscribers: &Subscribers, run_id: Option<&str>) {
         let has_restarted = match (self.run_id.as_deref(), run_id) {
             (Some(before), Some(after)) => before != after,
@@ -104,7 +105,8 @@ impl Gap {
 }
 
 impl Subscribers {
-    /// Closes a client whose subscription a server has confirmed only after the proxy had done that.
+    /// Closes a client whose subscription a server has confirmed only after the proxy had confirmed it to the
+    /// client.
     pub(super) fn report_late_subscription(&self, client: u64, topics: &[Topic]) {
         self.worker.counters.subscription_gaps_total.add(1);
         let state = &mut *self.state.borrow_mut();
@@ -117,7 +119,8 @@ impl Subscribers {
         }
     }
 
-    /// A server has got its slots before the worker had subscribed there, and its predecessor has not repeated its first messages.
+    /// Reports a gap: a server has got its slots before the worker had subscribed there, and its predecessor
+    /// has not repeated its first messages.
     pub(super) fn report_missing_overlap(&self, successor: &BackendAddr) {
         self.worker.counters.subscription_gaps_total.add(1);
         if self.worker.shared.disconnects_on_failure() {
@@ -125,7 +128,8 @@ impl Subscribers {
         }
     }
 
-    /// The client receives none of the messages after the gap.
+    /// Tells a session that its client may have missed messages. The client receives none of the messages
+    /// after the gap.
     fn report_gap(&self, subscription: &mut Subscription) {
         if subscription.is_active && self.worker.commands.dialect() == Dialect::Redis {
             subscription.is_active = false;

@@ -1,13 +1,15 @@
 //! Markers: messages that the proxy publishes to find the same place in the messages of two connections.
 //!
-//! Each has a channel of its own. Since Redis 7 it is a shard channel, which no pattern matches. Before, sessions remove it.
+//! Each marker has a channel of its own. Since Redis 7 that is a shard channel, which no pattern matches.
+//! With older servers, sessions remove the markers from the messages.
 
 use command::TopicKind;
 
 use super::topic::Topic;
 use crate::worker::{Worker, random_hex};
 
-/// The beginning of the channels of markers. Older proxies remove markers by it, too.
+/// The beginning of the channels of markers. Older proxies also recognize markers by this prefix, to remove
+/// them.
 pub(super) const PREFIX: &str = "__keyway__:hand-over:";
 
 /// The text of a marker.
@@ -19,7 +21,7 @@ pub(super) const REFUSED: &[u8] = b"keyway:refused";
 /// The first version of Redis with shard channels.
 pub(super) const SLOT_CHANNELS_SINCE: u32 = 7;
 
-/// A new channel, for servers that are no nodes of a Redis Cluster.
+/// A new channel, for servers that are not nodes of a Redis Cluster.
 pub(super) fn new_topic(worker: &Worker) -> Topic {
     let has_slot_channels = worker.shared.is_redis_at_least(SLOT_CHANNELS_SINCE);
     let kind = if has_slot_channels { TopicKind::SlotChannel } else { TopicKind::Channel };

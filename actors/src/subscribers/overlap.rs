@@ -27,7 +27,8 @@ use crate::worker::Worker;
 /// How long an old primary may take to follow its successor. It may never do that.
 const OVERLAP_MAX: Duration = Duration::from_secs(10);
 
-/// How long it may take to send the marker. If it has missed the marker, its further messages arrive twice.
+/// How long an old primary may take to send the marker. If it has missed the marker, its further messages
+/// arrive twice.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause between two checks.
@@ -63,7 +64,8 @@ async fn exchange_marker(
     old: &[Server],
     new: &[Server],
 ) -> Result<(), ClientError> {
-    // The address of an outdated connection leads to another server, and its own one is known to be a replica.
+    // The address of an outdated connection leads to another server, and the server of the connection is
+    // known to be a replica.
     for (addr, _) in old.iter().filter(|(_, link)| !link.is_outdated.get()) {
         wait_for_replication(worker, addr).await?;
     }

@@ -16,7 +16,7 @@ pub(super) struct Message<'r> {
     pub(super) text: &'r [u8],
 }
 
-/// What a server sends on such a connection.
+/// What a server sends on a connection with subscriptions.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Received<'r> {
     Message(Message<'r>),

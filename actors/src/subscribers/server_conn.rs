@@ -1,9 +1,9 @@
 //! The connection to one server on which a worker receives messages.
 //!
-//! It speaks RESP2, which all servers know. Every request names one topic, so it has one reply: a
+//! The connection speaks RESP2, which all servers know. Every request names one topic, so it has one reply: a
 //! confirmation or an error. Messages arrive between the replies. After a reconnect, the connection
-//! subscribes to all topics again. Messages that the server has published meanwhile are lost: see `gap`. So the connection
-//! waits for a slow server as long as PUBLISH does.
+//! subscribes to all topics again. Messages that the server has published meanwhile are lost: see `gap`. So
+//! the connection waits for a slow server as long as PUBLISH does.
 //!
 //! Bounds: changes wait only until the next write. A client waits for the confirmation of its changes.
 //! While the filter asks the server, the connection holds [`HELD_BYTES_MAX`] and reads no more.
@@ -75,15 +75,16 @@ pub(super) struct Link {
     pub(super) is_late: Cell<bool>,
     /// The server has slots in the slot table.
     pub(super) has_slots: Cell<bool>,
-    /// Its address leads to another server now, to which there is another connection.
+    /// The address of this connection leads to another server now, to which there is another connection.
     pub(super) is_outdated: Cell<bool>,
-    /// It has confirmed all subscriptions before its server gets slots.
+    /// The server has confirmed all subscriptions before it gets slots.
     pub(super) is_announced: Cell<bool>,
-    /// The number of tasks that wait for it to send a marker, and keep it open: see `overlap`.
+    /// The number of tasks that wait for the server to send a marker, and keep the connection open: see
+    /// `overlap`.
     pub(super) overlaps: Cell<usize>,
-    /// Set if other servers have replaced it.
+    /// Set if other servers have replaced this server.
     pub(super) replaced_in: RefCell<Option<Rc<Succession>>>,
-    /// Set while the servers that it has replaced are connected.
+    /// Set while the servers that this server has replaced are connected.
     pub(super) successor_in: RefCell<Weak<Succession>>,
 }
 
@@ -131,7 +132,7 @@ impl Drop for ServerConn {
     }
 }
 
-/// Connects again and again.
+/// Receives the messages of a server, and reconnects after each loss, until the task is aborted.
 async fn run(subscribers: Rc<Subscribers>, addr: BackendAddr, link: Rc<Link>) {
     let [delay_min, delay_max] = RETRY_DELAYS;
     let mut backoff = Backoff::new(delay_min, delay_max);
@@ -261,7 +262,8 @@ impl Conn<'_> {
                         {
                             return error;
                         }
-                        (read_at, has_pinged) = (Instant::now(), false);
+                        read_at = Instant::now();
+                        has_pinged = false;
                     }
                     Err(error) => return error,
                 },
@@ -350,7 +352,7 @@ impl Conn<'_> {
         matches!(self.expected.front(), Some(Expected::Unsubscribed(ended)) if ended == topic)
     }
 
-    /// The slot of a shard channel is not on this server any more.
+    /// Forgets a shard channel whose slot is not on this server any more, so that it is subscribed again.
     fn lose(&mut self, topic: &Topic) {
         self.topics.remove(topic);
         self.subscribers.worker.shared.redirects.suspect();

@@ -3,9 +3,10 @@
 //! The old primary becomes a replica and repeats the messages of the new one. Keyway's dashboard lets all proxies subscribe on
 //! the new one before any of them publishes there, so that these copies are simply ignored.
 //!
-//! After other promotions, the old primary is the only source of the messages that were published before the worker had
-//! subscribed on the new one. Messages have no ids, so equal ones are counted: clients get each as often as the server that
-//! has sent it more often. A marker, `|`, ends that on both sides at the same place (`overlap`).
+//! After other promotions, the old primary is the only source of the messages that were published before the
+//! worker had subscribed on the new one. Messages have no ids, so equal ones are counted: clients get each
+//! message as often as the server with the higher count has sent it. A marker, `|`, ends the counting on both
+//! sides at the same place (`overlap`).
 //!
 //! ```text
 //! new primary:      c d d | e a
@@ -32,7 +33,7 @@ pub(super) enum Side {
     New,
 }
 
-/// One for all primaries that an update of the slots has replaced.
+/// The state that removes duplicates. All primaries that one update of the slots has replaced share it.
 #[derive(Debug)]
 pub(super) struct Succession {
     /// The channel of the marker. `None` if the worker had subscribed on the new primaries in time, and needs no marker.

@@ -53,7 +53,7 @@ impl IdleClient {
     /// Waits for the next bytes of the client, and notifies the supervisor then.
     ///
     /// # Errors
-    /// Those of the operating system.
+    /// The operating system refuses to register the socket.
     pub(crate) fn new(
         idle: ClientIdle,
         supervisor: Arc<Recipient<ClientActive>>,

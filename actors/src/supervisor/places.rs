@@ -36,7 +36,7 @@ pub(super) struct Offer {
 }
 
 impl ClientRecord {
-    /// Whether it has left, although it has waited for a server.
+    /// Whether the client has left while it was waiting for a server.
     fn has_given_up(&self, now_ms: u64) -> bool {
         self.has_left.get() && self.has_waited(WATCHED_AFTER_MS, now_ms)
     }

@@ -60,8 +60,8 @@ impl SupervisorActor {
     /// Closes the client with the highest rank if all clients together exceed the limit. Sessions check
     /// the limit only while they grow, and the largest one may have stopped growing.
     ///
-    /// A client that is being closed may wait for an element that a server has taken for it, so only a sweep closes it again,
-    /// and not the first one.
+    /// A client that is being closed may wait for an element that a server has taken for it, so this function
+    /// does not close it again. Only a sweep does that, and not the first sweep.
     pub(super) fn make_room(&self) {
         let is_open =
             |record: &ClientRecord| !record.is_closing.get() && record.lingering_ms.get().is_none();

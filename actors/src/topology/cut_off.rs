@@ -20,7 +20,7 @@ impl TopologyActor {
         let routers = self.routers.clone();
         net::spawn(async move {
             tokio::time::sleep(after).await;
-            // INVARIANT U-2: routers ignore this if the round has ended.
+            // INVARIANT U-2: routers ignore the cut-off if the round has ended.
             ask_all(&routers, cut).await;
         });
     }

@@ -25,7 +25,7 @@ pub(super) struct Plan {
     pub(super) rules: Option<Arc<RuleSet>>,
     /// When the connections of requests in flight are closed; `None`: never.
     pub(super) cut_off_after: Option<Duration>,
-    /// A time limit of its own.
+    /// The time limit of this round, if it has its own.
     pub(super) give_up_after: Option<Duration>,
     /// A fill that follows, and whose limit applies to its own servers.
     pub(super) limited_by: Option<FillSlots>,

@@ -23,15 +23,15 @@ pub struct Thaw;
 /// The process that this one replaces.
 #[derive(Debug)]
 pub struct Predecessor {
-    /// Asks for its end.
+    /// Asks the process to end.
     pub end: oneshot::Sender<()>,
-    /// Is ready when it has ended.
+    /// Is ready when the process has ended.
     pub ended: oneshot::Receiver<()>,
 }
 
 impl Predecessor {
     pub(super) async fn end(self) {
-        // An error means that it has ended.
+        // An error means that the process has ended.
         let _ = self.end.send(());
         let _ = self.ended.await;
     }

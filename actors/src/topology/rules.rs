@@ -11,7 +11,7 @@ use super::{FillError, FillSlots, Filled, Order, TopologyActor};
 pub struct SetRules {
     /// The rules.
     pub rules: RuleSet,
-    /// Those of a dashboard are never refused: a new proxy gets them while slots migrate.
+    /// The rules of a dashboard are never refused: a new proxy gets them while slots migrate.
     pub is_from_dashboard: bool,
     /// The fill that is sent afterwards. Its limit for servers that hang applies at once.
     pub next_fill: Option<FillSlots>,
@@ -21,7 +21,9 @@ impl Handler<SetRules> for TopologyActor {
     type Result = ResponseFuture<Result<Filled, FillError>>;
 
     fn handle(&mut self, set: SetRules, ctx: &mut Self::Context) -> Self::Result {
-        set.next_fill.iter().for_each(|fill| self.limit_round_before(fill));
+        if let Some(fill) = &set.next_fill {
+            self.limit_round_before(fill);
+        }
         self.take(Order::Rules(set), ctx)
     }
 }

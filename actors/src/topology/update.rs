@@ -1,5 +1,5 @@
-//! The fills of a dashboard. It repeats them, and sends all slots after a failure, so one slow server must not let the clients of
-//! all others wait: only slots that change are held.
+//! The fills of a dashboard. A dashboard repeats its fills, and sends all slots after a failure. Only slots
+//! that change are held, so that one slow server does not make the clients of all other servers wait.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,9 +16,9 @@ use crate::server_state::primary_losses::PrimaryLosses;
 pub struct UpdateSlots {
     /// The slots and their new assignments.
     pub changes: Vec<(SlotId, SlotAssignment)>,
-    /// It fails after this time, if that is shorter than `fill_timeout`.
+    /// The update fails after this time, if that is shorter than `fill_timeout`.
     pub give_up_after: Option<Duration>,
-    /// Gets a note if it shows that the proxy has missed a failover.
+    /// Gets a note if the update shows that the proxy has missed a failover.
     pub losses: Arc<PrimaryLosses>,
 }
 

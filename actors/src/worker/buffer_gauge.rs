@@ -83,7 +83,7 @@ impl BufferGauge {
     /// A copy of replies that have to wait, in memory that the process does not keep afterwards. `None` up to a sixteenth of
     /// the limit, where the allocator's overhead does not matter, and if [`Mappings::copy`] refuses.
     pub(crate) fn copy_waiting(&self, replies: &[u8]) -> Option<Bytes> {
-        (self.bytes() > self.bytes_max / 16).then(|| self.mappings.copy(replies))?
+        if self.bytes() > self.bytes_max / 16 { self.mappings.copy(replies) } else { None }
     }
 
     /// Changes a client's part from `before` to `after` bytes.

@@ -88,7 +88,7 @@ pub struct WorkerCounters {
 pub struct CommandCounters {
     /// Requests since the start.
     pub calls: Counter,
-    /// Their latencies. Allocated by the first call, because most commands are never called.
+    /// The latencies of the requests. Allocated by the first call, because most commands are never called.
     latency: OnceLock<Box<Histogram>>,
     /// Requests that got an error, from a backend or from the proxy.
     pub errors: Counter,
@@ -105,7 +105,7 @@ impl CommandCounters {
 }
 
 impl WorkerCounters {
-    /// Counts requests with the same command. It is `None` for an unknown one.
+    /// Counts requests with the same command. `command` is `None` for an unknown command.
     #[inline]
     pub(crate) fn count_calls(&self, command: Option<&Command>, count: u64) {
         self.requests_total.add(count);

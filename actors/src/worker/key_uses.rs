@@ -21,32 +21,36 @@ use crate::scripts::ScriptDigest;
 use crate::stats::readiness::Reason;
 use crate::worker::{Shared, Worker};
 
-/// Further workers share records.
+/// The number of records. If there are more workers, they share records.
 const RECORDS: usize = 32;
 
 const SCRIPTS_MAX: usize = 1024;
 const UNRECORDED_MAX: usize = 4096;
 
-/// The first calls of a script are all observed.
+/// This many first calls of a script are all observed.
 const FIRST_CALLS: u32 = 8;
 
-/// The pauses between later observations double from the first to the second, in milliseconds.
+/// The pauses between later observations double from the first of these values up to the second, in
+/// milliseconds.
 const PAUSE_MS: [u64; 2] = [50, 600_000];
 
-/// The arguments whose kinds are compared, and the kinds of each that get an observation.
+/// The number of arguments whose kinds are compared.
 const ARGUMENTS: usize = 6;
+/// The most kinds of one argument that get an observation.
 const KINDS_MAX: u32 = 12;
 
-/// The words of the first key that are compared. At each of them, so many beginnings of keys get an observation: first those that
-/// end with a name, then those that end with a word with digits. Further ones are probably ids.
+/// The number of words of the first key that are compared.
 const KEY_WORDS: usize = 6;
+/// How many beginnings of keys get an observation at each word. The first limit is for beginnings that end
+/// with a name, the second for those that end with a word with digits. Further beginnings are probably ids.
 const BEGINNINGS_MAX: [usize; 2] = [64, 16];
 
 /// The places of a script whose check is remembered.
 const COVERED_MAX: usize = 64;
 
-/// The bytes of an argument that decide its kind, and of a key that is shown.
+/// The bytes of an argument that decide its kind.
 const ARGUMENT_BYTES_MAX: usize = 256;
+/// The bytes of a key that are shown.
 const KEY_BYTES_MAX: usize = 64;
 
 /// Records which keys clients use together, and which scripts they run.
@@ -91,7 +95,7 @@ impl KeyUses {
         KeyUsage { vouches, ..KeyUsage::joined(self.records.iter().map(of_record)) }
     }
 
-    /// Has functions observed like new ones, unless this request only loads the same code again.
+    /// Restarts the observation of all functions, unless this request only loads the same code again.
     pub(crate) fn note_library(&self, request: &[u8]) {
         let mut known = locked(&self.libraries);
         if known.len() >= SCRIPTS_MAX {
@@ -129,9 +133,9 @@ pub(crate) struct UseRecord {
 #[derive(Debug, Default)]
 pub(crate) struct Script {
     pub(crate) known: ScriptUse,
-    /// A client was permitted to send it.
+    /// A client was permitted to send the script.
     is_sent: bool,
-    /// A server was asked for its text.
+    /// A server was asked for the text of the script.
     pub(crate) is_server_asked: bool,
     /// A client has got NOSCRIPT, so that it sends the text.
     pub(crate) is_client_asked: bool,
@@ -154,7 +158,8 @@ struct CoveredPlaces {
 }
 
 impl UseRecord {
-    /// A script, which is added if it is new. `None` if it needs no observation, or there is no room.
+    /// Calls `visit` with a script, which is added if it is new. `None` if the script needs no observation,
+    /// or there is no room.
     pub(crate) fn with_script<T>(
         &mut self,
         name: &[u8],
@@ -333,8 +338,9 @@ impl Script {
         has_new
     }
 
-    /// Scripts choose their branches by words, and get undeclared keys as arguments. So the kind of an argument is its first word,
-    /// and how often it contains the beginning of the first key.
+    /// Whether an argument has a new kind. Scripts choose their branches by words, and get undeclared keys as
+    /// arguments. So the kind of an argument is its first word, and how often it contains the beginning of
+    /// the first key.
     fn note_kinds(&mut self, args: &Args<'_>) -> bool {
         let (count, key) = declared_keys(args);
         let arguments = (count.saturating_add(3)..args.len()).filter_map(|index| args.get(index));

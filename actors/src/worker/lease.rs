@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::time::Instant;
 
-/// A lease has no end until one is set.
+/// The time until which slots or a replica may be used. A lease has no end until one is set.
 #[derive(Debug)]
 pub struct Lease {
     /// The start of the proxy, where the clocks of the workers begin, too.
     began: Instant,
-    /// In microseconds since then.
+    /// The end of the lease, in microseconds since `began`.
     end_us: AtomicU64,
 }
 

@@ -23,8 +23,8 @@ impl Lifecycle {
         self.has_started() && !self.is_closed()
     }
 
-    /// True after [`Lifecycle::go_online`], also while the proxy stops. It accepts clients until then,
-    /// because other programs may still direct clients to it.
+    /// True after [`Lifecycle::go_online`], also while the proxy stops. The proxy accepts clients until it
+    /// has stopped, because other programs may still direct clients to it.
     #[must_use]
     pub fn has_started(&self) -> bool {
         self.is_online.load(Ordering::Relaxed)
@@ -65,7 +65,7 @@ impl Lifecycle {
 
     /// Waits for [`Lifecycle::drain`]; returns at once if it was already called.
     pub async fn drained(&self) {
-        // ORDER: as in `started`.
+        // ORDER: the wait begins before the check, so that no notification in between is missed.
         let notified = self.draining.notified();
         if !self.is_draining() {
             notified.await;

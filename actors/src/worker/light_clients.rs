@@ -6,7 +6,7 @@ use super::Worker;
 const ACTIVE_MS: u64 = 1000;
 
 impl Worker {
-    /// A session has taken requests for the shared connections.
+    /// Notes that a session has taken requests for the shared connections.
     #[inline(always)]
     pub(crate) fn note_light_request(&self) {
         self.io.light_request_ms.set(self.clock.now_ms());

@@ -28,8 +28,9 @@ impl CpuMeter {
     }
 }
 
-/// The worker for the next client: that with the smallest part of all clients and of all CPU time. Each worker is described
-/// by its clients and its CPU time. Among equal ones it is the first, which has accepted the client.
+/// The worker for the next client: the one with the smallest share of all clients and of all CPU time. Each
+/// worker is described by its clients and its CPU time. Among equal workers, the first one is chosen, which
+/// has accepted the client.
 pub(crate) fn least_loaded(workers: &[(u64, u64)]) -> usize {
     let busy = |worker: &(u64, u64)| worker.1.max(BUSY_MIN);
     let all_clients = workers.iter().map(|worker| worker.0).sum::<u64>().max(1);

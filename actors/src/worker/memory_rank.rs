@@ -8,10 +8,11 @@ const SIZES: u8 = 80;
 /// What closing a client would cost, from the highest cost to the lowest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Holder {
-    /// Its reply may be the only copy of something that a server has removed for it, such as a popped job.
+    /// The client's reply may be the only copy of something that a server has removed for it, such as a
+    /// popped job.
     OfRemovedData,
     Connected,
-    /// It has closed its connection, or its sending side.
+    /// The client has closed its connection, or its sending side.
     Left,
 }
 

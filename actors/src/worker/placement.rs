@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::{Shared, Worker};
 use crate::worker::key_uses::KeyUses;
 
-/// A script may be rare, so its problem is shown for so long.
+/// How long the problem of a script is shown. The script may be called rarely.
 const PROBLEM_TIME: Duration = Duration::from_secs(3600);
 
 impl Worker {
@@ -43,7 +43,7 @@ impl Worker {
 #[derive(Debug, Default)]
 pub struct SharedPlacement {
     rules: Mutex<RuleSet>,
-    /// The last ones that a dashboard has sent.
+    /// The last rules that a dashboard has sent.
     requested: Mutex<Option<RuleSet>>,
     misplaced: Mutex<Option<(String, Instant)>>,
     has_several_servers: AtomicBool,
@@ -111,7 +111,7 @@ impl Shared {
         }
     }
 
-    /// The text of a script shows before any observation that it can miss its keys.
+    /// The problem of a script whose text already shows, before any observation, that it can miss its keys.
     fn problem_of_uncovered_script(&self) -> Option<String> {
         if !self.placement.has_several_servers() {
             return None;
@@ -137,7 +137,8 @@ impl Shared {
         problem
     }
 
-    /// A key for the text of a problem. The dashboard shows that to readers who may lack the password of the proxy.
+    /// A key for the text of a problem. The dashboard shows this text to readers who may lack the password of
+    /// the proxy.
     pub(crate) fn key_in_problem(&self, key: &[u8]) -> String {
         let config = &self.settings.config;
         if key.is_empty() || config.key_names != KeyNames::Show || config.protects_key_names() {

@@ -6,7 +6,7 @@
 use std::os::fd::{AsFd as _, AsRawFd as _, RawFd};
 use std::sync::atomic::{AtomicI32, AtomicUsize, Ordering};
 
-/// So many files can be opened and closed at any time, for example by requests to the admin API.
+/// This many files can be opened and closed at any time, for example by requests to the admin API.
 const PASSING_FILES: RawFd = 8;
 
 /// The limits for new clients, and the places that the workers offer.
@@ -58,7 +58,8 @@ impl Places {
         next_descriptor().is_none_or(|next| self.is_reserved(next.saturating_add(PASSING_FILES)))
     }
 
-    /// Notes the descriptor of a new client. Returns whether less than a sixteenth of them is left.
+    /// Notes the descriptor of a new client. Returns whether less than a sixteenth of the descriptors is
+    /// left.
     pub(crate) fn note_descriptor(&self, descriptor: RawFd) -> bool {
         self.last_descriptor.store(descriptor, Ordering::Relaxed);
         let end = self.descriptor_end.load(Ordering::Relaxed);

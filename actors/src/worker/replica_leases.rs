@@ -26,7 +26,8 @@ impl ReplicaLeases {
         Self { began, leases: Mutex::default() }
     }
 
-    /// The lease of a replica. A new one has ended. It is kept while a connection or a check uses it.
+    /// The lease of a replica. A new lease starts as expired. A lease is kept while a connection or a check
+    /// uses it.
     pub fn of(&self, replica: &BackendAddr) -> Arc<Lease> {
         let mut leases = self.leases.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(lease) = leases.get(replica) {

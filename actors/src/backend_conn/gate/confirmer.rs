@@ -25,7 +25,8 @@ use crate::worker::{BufferGauge, Shared, Worker};
 /// The time limit if `backend_recv_timeout` is off, and the time after which an unused gate closes its connections.
 const LONG_TIME: Duration = Duration::from_secs(30);
 
-/// A replica that is behind is asked again at once for so many times, and then after pauses that grow up to [`PAUSE_MAX`].
+/// A replica that is behind is asked this many times without a pause, and then after pauses that grow up to
+/// [`PAUSE_MAX`].
 const EAGER_QUESTIONS: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
@@ -97,7 +98,7 @@ pub(super) struct Confirmer {
     worker: Rc<Worker>,
     origin: Origin,
     gate: Rc<Gate>,
-    /// What the current confirmation needs.
+    /// The position that the replicas must reach for the current confirmation.
     goal: RefCell<Option<Position>>,
     /// The replicas for which the current confirmation waits.
     awaited: RefCell<Vec<BackendAddr>>,
@@ -124,7 +125,7 @@ impl Confirmer {
             .unwrap_or(LONG_TIME);
         let has_waiters = || !gate.waiters.borrow().is_empty();
         while timeout(LONG_TIME, gate.woken.notified()).await.is_ok() || has_waiters() {
-            // Without a turn, the confirmer that ends last takes them.
+            // If this confirmer has no turn, the confirmer that ends last takes the waiters.
             while has_waiters() && gate.has_turn() {
                 // INVARIANT I-1: the goal is read after the replies have arrived.
                 self.goal.take();
@@ -147,7 +148,8 @@ impl Confirmer {
         }
     }
 
-    /// `None`: its time is over.
+    /// Passes the result of a confirmation to a waiter. The result is `None` if the waiter's time limit has
+    /// passed.
     fn finish(&self, waiter: Waiter, result: Option<bool>) {
         let Self { worker, gate, .. } = self;
         if result.is_none()
@@ -186,12 +188,14 @@ impl Confirmer {
         false
     }
 
-    /// Begins again whenever the sets change.
+    /// Waits until the awaited replicas have the writes, and returns whether they do. Begins again whenever
+    /// the in-sync sets change.
     async fn confirm(&self) -> bool {
         let shared = Arc::clone(&self.worker.shared);
         let mut is_forming = false;
         loop {
-            // ORDER: it gets every notification from now on, so no change after the next line is missed.
+            // ORDER: `changed` gets every notification from now on, so no change after the next line is
+            // missed.
             let changed = shared.in_sync.changed.notified();
             let Some(group) = shared.in_sync.group_of(&self.origin.0) else {
                 return !shared.in_sync.is_on();
@@ -223,13 +227,14 @@ impl Confirmer {
             return Some(());
         }
         let have_goal = self.ask_all(&replicas).await?;
-        // INVARIANT I-1.
+        // INVARIANT I-1: the writes are confirmed only when every awaited replica has reached the goal.
         for ((replica, id), has_goal) in replicas.into_iter().zip(have_goal) {
             self.awaited.replace(vec![replica.clone()]);
             if !has_goal {
                 self.wait_for(group, replica, id).await?;
             }
-            // INVARIANT I-5: after the offset. If the count has grown, the replica leaves the set.
+            // INVARIANT I-5: a replica's count of refused commands is checked after its offset. If the count
+            // has grown, the replica leaves the in-sync set.
             while let Some(expected) = group.refusals.get(replica)
                 && !self
                     .info(replica, Some(id), "stats")
@@ -242,7 +247,7 @@ impl Confirmer {
         Some(())
     }
 
-    /// Asks all replicas at the same time whether they have the goal. `None`: there is no goal.
+    /// Asks all replicas at the same time whether they have the goal. Returns `None` if there is no goal.
     async fn ask_all(&self, replicas: &[(&BackendAddr, &Arc<str>)]) -> Option<Vec<bool>> {
         let pace = &self.gate.pace;
         let is_early = pace.asks_early();
@@ -269,7 +274,7 @@ impl Confirmer {
         Some(have_goal)
     }
 
-    /// Asks a replica until it has the goal. `None`: it will never have it.
+    /// Asks a replica until it has the goal. Returns `None` if the replica will never reach the goal.
     async fn wait_for(
         &self,
         group: &Confirmers,
@@ -299,6 +304,7 @@ impl Confirmer {
         Some(())
     }
 
+    /// The goal of the current confirmation. The first call asks the server that has executed the writes.
     async fn goal(&self) -> Option<Position> {
         let (server, run_id) = self.origin.clone();
         while self.goal.borrow().is_none() {
@@ -393,7 +399,8 @@ async fn settle(
     }
 }
 
-/// Makes the cause of failed writes a problem. The dashboard may reach a server that this proxy does not reach.
+/// Reports the cause of failed writes as a problem. The dashboard may reach a server that this proxy does not
+/// reach.
 fn report(worker: &Worker, server: &BackendAddr, cause: String) {
     worker.shared.refusals.note(server.to_string(), cause, worker.clock.now_ms());
 }

@@ -1,27 +1,29 @@
 //! Decides from the last confirmations of a gate how the next ones overlap. That only affects their speed. Pure.
 //!
-//! * A replica is asked *early*, together with its primary, which saves a round trip. Under load, the offset of the primary may
-//!   then include writes that the replica has not received yet, and the question has to be repeated. So that pauses after a miss.
-//! * Several confirmations run at a time if a replica is far. With a near one, they would only be smaller, and each costs the
-//!   servers an INFO.
+//! * A replica is asked *early*, together with its primary, which saves a round trip. Under load, the offset
+//!   of the primary may then include writes that the replica has not received yet, and the question has to be
+//!   repeated. So early questions pause after such a miss.
+//! * Several confirmations run at a time if a replica is far. With a near replica, the confirmations would
+//!   only be smaller, and each costs the servers an INFO.
 
 use std::cell::Cell;
 use std::time::Duration;
 
-/// The confirmations after a miss that do not ask early.
+/// The number of confirmations after a miss that do not ask early.
 const LATE_AFTER_MISS: u32 = 32;
 
-/// One more confirmation may run for each such part of the round trip, up to [`OVERLAP_MAX`].
+/// One more confirmation may run for each multiple of this time in the round trip, up to [`OVERLAP_MAX`].
 const TIME_PER_CONFIRMATION: Duration = Duration::from_micros(300);
 const OVERLAP_MAX: u32 = 4;
 
-/// The shortest of so many round trips counts, because the others include the load.
+/// The number of round trips in a window. Only the shortest one counts, because the others include delays
+/// from load.
 const WINDOW: u32 = 32;
 
 /// Decides how the next confirmations of a gate overlap, from the results of the last ones.
 #[derive(Default)]
 pub(super) struct Pace {
-    late_ones: Cell<u32>,
+    late_confirmations_left: Cell<u32>,
     /// How many further confirmations may run beside the first one.
     further: Cell<u32>,
     /// The number of round trips in this window, and the shortest.
@@ -39,12 +41,12 @@ impl Pace {
     }
 
     pub(super) fn asks_early(&self) -> bool {
-        self.late_ones.get() == 0
+        self.late_confirmations_left.get() == 0
     }
 
     /// Counts a confirmation, with the round trip of its slowest replica, and whether it has asked too early.
     pub(super) fn note(&self, round_trip: Option<Duration>, has_missed: bool) {
-        self.late_ones
+        self.late_confirmations_left
             .update(|left| if has_missed { LATE_AFTER_MISS } else { left.saturating_sub(1) });
         let Some(time) = round_trip else { return };
         let (count, shortest) = self.window.take();

@@ -17,9 +17,10 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The connections of a gate to one server. Confirmers take turns to use them.
 pub(super) struct Pool<C> {
     idle: RefCell<Vec<C>>,
-    /// One for each connection, and one if there is none: its holder opens the first.
+    /// One permit for each connection. Without connections there is one permit, whose holder opens the first
+    /// connection.
     turns: Semaphore,
-    /// The connections, idle or not.
+    /// The number of connections, idle or not.
     count: Cell<usize>,
     is_growing: Cell<bool>,
 }
@@ -40,7 +41,8 @@ impl<C: 'static> Pool<C> {
         self.count.get() > 0
     }
 
-    /// Lets a question use a connection, in the order of the calls. If it fails or is dropped, the connection is closed.
+    /// Lets a question use a connection, in the order of the calls. If the question fails or is dropped, the
+    /// connection is closed.
     pub(super) async fn ask<T, E: 'static, F>(
         self: &Rc<Self>,
         open: impl Fn() -> F,

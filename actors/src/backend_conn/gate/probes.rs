@@ -24,7 +24,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between two questions to a replica that is behind.
 const OFFSET_PAUSE: Duration = Duration::from_millis(20);
 
-/// Gates need new connections, which a firewall may drop while old ones still work.
+/// The age at which a probe replaces its connection. Gates need new connections, which a firewall may drop
+/// while old ones still work.
 const CONN_AGE_MAX: Duration = Duration::from_secs(10);
 
 struct ProbeConn {
@@ -33,7 +34,7 @@ struct ProbeConn {
     opened: Instant,
 }
 
-/// Asks until it is aborted.
+/// Asks the servers of all groups once per period, until the task is aborted.
 pub async fn probe_groups(shared: Arc<Shared>) {
     let mut conns = BTreeMap::<String, ProbeConn>::new();
     loop {

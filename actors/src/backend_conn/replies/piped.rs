@@ -14,7 +14,7 @@ use crate::message::reply::{Piece, PipedReply, Reply, ReplySpan};
 /// Copying smaller values is cheaper than the additional system calls.
 const PIPED_BYTES_MIN: usize = 32 * 1024;
 
-/// The most bytes of one piece. Its session may have to read them into memory.
+/// The most bytes of one piece. The session may have to read the piece into memory.
 const PIECE_BYTES_MAX: usize = 256 * 1024;
 
 /// Passes on the next bytes of the socket. `None` if they have to be read, or if there are none.

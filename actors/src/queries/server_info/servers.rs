@@ -48,7 +48,7 @@ pub(crate) struct ServersReport {
 /// The INFO of one server.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ServerInfo {
-    /// The machine that it runs on.
+    /// The machine that the server runs on.
     pub(crate) host: String,
     fields: HashMap<String, String>,
 }
@@ -77,7 +77,7 @@ pub(super) struct Servers {
     settings: Arc<Settings>,
     topology: Addr<TopologyActor>,
     open: HashMap<BackendAddr, RedisClient>,
-    /// When each of these servers may be asked again.
+    /// The servers that have not answered, each with the time at which it may be asked again.
     silent_until: HashMap<BackendAddr, Instant>,
     used: Instant,
 }

@@ -1,10 +1,11 @@
 //! Splits MGET, MSET, DEL and similar commands by key while their slot is on two nodes.
 //!
-//! A node refuses a request with several keys if it has only some of them (TRYAGAIN). Most slots migrate within milliseconds, so
-//! the request waits for a moment and stays atomic. After that, the proxy sends one request per key, which the nodes execute or
-//! redirect, and merges the replies. Together they are the client's redirected request in flight, so its later ones wait.
+//! A node refuses a request with several keys if it has only some of them (TRYAGAIN). Most slots migrate
+//! within milliseconds, so the request waits for a moment and stays atomic. After that, the proxy sends one
+//! request per key, which the nodes execute or redirect, and merges the replies. Together, these requests
+//! count as the client's redirected request in flight, so its later requests wait.
 //!
-//! Bounds: one request per client at a time, with at most [`KEYS_SPLIT_MAX`] keys. One time per slot.
+//! Bounds: one request per client at a time, with at most [`KEYS_SPLIT_MAX`] keys. One timestamp per slot.
 
 use actix::prelude::*;
 use command::Access;

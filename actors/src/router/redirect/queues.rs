@@ -34,7 +34,7 @@ pub(in crate::router) struct Redirected {
     pub(super) paused: Vec<usize>,
     /// The clients whose queue is removed when the parked requests are sent.
     pub(super) finished: Vec<usize>,
-    /// The slots whose requests are split by key at once, with the time of the last one.
+    /// The slots whose requests are split by key at once, each with the time of the last split.
     pub(super) stalled: HashMap<SlotId, u64>,
     /// A message that sends the parked requests has been sent.
     pub(super) is_release_due: bool,
@@ -49,9 +49,10 @@ pub(super) struct Queue {
     pub(super) unfinished: Vec<Addr<BackendConnActor>>,
     /// The number of scripts whose refusal is being checked.
     pub(super) checks: usize,
-    /// When a request last got its reply. The time limits of the others begin again then.
+    /// When a request last got its reply. The time limits of the other requests restart at that moment.
     pub(super) progress_ms: u64,
-    /// A request has reached its time limit. Those of the others do not begin again, so that they do not add up.
+    /// A request has reached its time limit. The time limits of the other requests then do not restart, so
+    /// that they do not add up.
     pub(super) has_expired: bool,
     /// The time of the next comparison with the slot table.
     compare_ms: u64,
@@ -59,7 +60,7 @@ pub(super) struct Queue {
 
 /// The request in flight of a client.
 pub(super) struct Sent {
-    /// When it was refused for the first time.
+    /// When the request was refused for the first time.
     pub(super) since_ms: u64,
     pub(super) mode: ConnMode,
     pub(super) frame: Bytes,
@@ -68,16 +69,18 @@ pub(super) struct Sent {
 /// A request that waits for its turn.
 pub(super) struct Refused {
     pub(super) since_ms: u64,
-    /// The cluster does not serve its slot.
+    /// The cluster does not serve the slot of the request.
     pub(super) is_down: bool,
-    /// Where it is sent. `None`: to the node in the slot table, because the answer of the node may be outdated.
+    /// Where the request is sent. `None`: to the node in the slot table, because the answer of the node may
+    /// be outdated.
     pub(super) redirection: Option<Redirection>,
-    /// The primary of its slot in the table when it was refused.
+    /// The primary that the table had for the slot when the request was refused.
     pub(super) owner: Option<BackendAddr>,
     pub(super) overtaken: Overtaken,
     /// Only a script has this cell. It is set if the script must not be sent again.
     pub(super) script: Option<Rc<OnceCell<ScriptOutcome>>>,
-    /// The reply if it is overtaken, because the node has only refused the transaction around this script.
+    /// Set if the node has only refused the transaction around this script. The client gets this error if the
+    /// script is overtaken.
     pub(super) transaction_error: Option<Bytes>,
     pub(super) mode: ConnMode,
     pub(super) frame: Bytes,
@@ -89,7 +92,7 @@ pub(super) struct Refused {
 pub(super) enum ScriptOutcome {
     /// The client gets this error, which the script or the node has returned.
     Returned(Bytes),
-    /// It may have run.
+    /// The script may have run.
     Unknown,
 }
 
@@ -132,7 +135,8 @@ impl Redirected {
         queue
     }
 
-    /// The request in flight of a client has failed. Its next one is sent with the next tick.
+    /// Notes that the request in flight of a client has failed. The next request of the client is sent with
+    /// the next tick.
     pub(in crate::router) fn fail(&mut self, session: usize) {
         if let Some(queue) = self.queues.get_mut(&session) {
             queue.in_flight = None;
@@ -156,7 +160,7 @@ impl Redirected {
 }
 
 impl Queue {
-    /// The request in flight has been refused again.
+    /// Puts the request in flight back at the front of the queue, after it was refused again.
     pub(super) fn put_back(&mut self, refused: Refused) {
         let since_ms = self.in_flight.take().map_or(refused.since_ms, |sent| sent.since_ms);
         self.waiting.push_front(Refused { since_ms, ..refused });

@@ -2,12 +2,13 @@
 //!
 //! This is only necessary for a script that was sent without a transaction (`backend_conn/scripts.rs`).
 //!
-//! The bytes can be the same. But a node that refuses a script also refuses EXISTS with its keys. If it accepts that, the script
-//! is not sent again: the node has run it, unless it has begun to serve the keys in between. That is only likely after ASK, when a
-//! migration is cancelled.
+//! The bytes of both replies can be the same. But a node that refuses a script also refuses EXISTS with its
+//! keys. If the node accepts EXISTS, the script is not sent again: the node has run it, unless it has begun
+//! to serve the keys in between. That is only likely after ASK, when a migration is cancelled.
 //!
-//! A script that is sent again often meets a node that is just getting the slot or its keys. So the connection sends EXISTS before
-//! it, too, and it has only run if the node accepts both.
+//! A script that is sent again often meets a node that is just getting the slot or its keys. So the
+//! connection sends EXISTS before the script, too, and the script has only run if the node accepts both
+//! EXISTS requests.
 //!
 //! Bounds: two EXISTS per attempt of a script.
 
@@ -27,7 +28,8 @@ use crate::servers::Servers;
 use crate::stats::slow_log::Stamps;
 use crate::worker::Worker;
 
-/// Starts the check. The caller adds it to the checks of the client's queue.
+/// Starts to check whether the node has refused a script or has run it. The caller adds this check to the
+/// checks of the client's queue.
 pub(super) fn check(
     router: &RouterActor,
     session: usize,

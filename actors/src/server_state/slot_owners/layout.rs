@@ -44,7 +44,8 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    /// `slots` has an item for each slot. `servers_of` is only called if it differs from the item before.
+    /// Builds a layout. `slots` has an item for each slot. `servers_of` is only called for an item that
+    /// differs from the one before.
     pub(crate) fn new<T: PartialEq>(
         key_space: KeySpace,
         slots: impl Iterator<Item = T>,

@@ -22,7 +22,7 @@ pub(crate) struct ServerList {
 }
 
 impl ServerList {
-    /// `version` is a part of the digest.
+    /// Lists the servers of a layout. `version` becomes a part of the digest.
     pub(crate) fn new(epoch: u64, layout: Layout, version: &[u8]) -> Self {
         let mut list = Self { epoch, digest: FNV_OFFSET, ..Self::default() };
         list.add_to_digest(version);

@@ -19,9 +19,9 @@ pub enum LatencyEvent {
     Command,
     /// The time until the request was written to the backend.
     Queue,
-    /// The time from then until its reply was read.
+    /// The time from the write to the backend until the reply was read.
     Backend,
-    /// The time from then until the reply was written, mostly waiting for earlier replies.
+    /// The time from the read of the reply until it was written, mostly waiting for earlier replies.
     Write,
 }
 

@@ -8,9 +8,9 @@
 //! new process:          subscribes to topics and markers ─► publishes the markers ─► delivers the messages after them
 //! ```
 //!
-//! Each marker has a channel that only these two use (`subscribers/marker.rs`).
-//! The nodes of a Redis Cluster have different orders for the messages that they pass on, so both processes must
-//! receive those from the same node.
+//! Each marker has a channel that only the two processes use (`subscribers/marker.rs`). The nodes of a Redis
+//! Cluster have different orders for the messages that they pass on, so both processes must receive these
+//! messages from the same node.
 //!
 //! If a marker does not arrive, the old process keeps the client, and delivers the messages that it has held back.
 //!
@@ -83,8 +83,8 @@ pub(crate) struct Switch {
     divider: Rc<Divider>,
 }
 
-/// The side of the old process. `send` passes the subscriptions on. Returns when the session has all messages that
-/// this process delivers; the result discards the later ones.
+/// Runs the switch in the old process. `send` passes the subscriptions on. Returns when the session has all
+/// messages that this process delivers; the result discards the later ones.
 ///
 /// # Errors
 /// The reason why the client stays.
@@ -103,8 +103,8 @@ pub(crate) async fn leave(
     Ok(switch)
 }
 
-/// The side of the new process. `send` executes a request on a server. Returns whether the client continues here.
-/// Until then, its session must not run.
+/// Runs the switch in the new process. `send` executes a request on a server. Returns whether the client
+/// continues here. The session of the client must not run before this function returns.
 pub(crate) async fn arrive(
     client: Rc<RefCell<ClientTopics>>,
     send: impl AsyncFn(BackendAddr, Bytes),
