@@ -1,4 +1,5 @@
-//! What a dashboard remembers of the backups of the keys. The commands that save and check them report it.
+//! What a dashboard remembers of the backups of the keys. The commands that save and check backups report
+//! their results.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,11 +9,11 @@ use serde::{Deserialize, Serialize};
 pub struct BackupStatus {
     /// The last complete backup. `None` also if it is from a version before 0.5.0.
     pub last: Option<SavedBackup>,
-    /// A failure since then.
+    /// A backup that has failed since the last complete one.
     pub failure: Option<BackupFailure>,
     /// When a backup was last loaded into a scratch server, and found equal.
     pub proven_restore: Option<u64>,
-    /// A trial that has failed since then.
+    /// A trial restore that has failed since the last successful one.
     pub restore_failure: Option<BackupFailure>,
 }
 
@@ -26,7 +27,7 @@ pub struct SavedBackup {
     pub bytes: u64,
     /// How long the command has run.
     pub duration_ms: u64,
-    /// The command of `--then` has taken it.
+    /// The command of `--then` has taken the backup.
     pub is_copied: bool,
 }
 
@@ -34,7 +35,7 @@ pub struct SavedBackup {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BackupFailure {
-    /// When it has ended.
+    /// When the command has ended.
     pub time: u64,
     /// Its error.
     pub reason: String,

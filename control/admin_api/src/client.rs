@@ -35,7 +35,8 @@ pub const UPDATE_HEADER: &str = "keyway-update";
 /// The header with the time in milliseconds after which a slot update closes connections with requests in flight.
 pub const CUT_OFF_HEADER: &str = "keyway-cut-off";
 
-/// The header with the time in milliseconds after which it fails instead, and changes nothing.
+/// The header with the time in milliseconds after which a slot update stops waiting for requests in flight,
+/// fails, and changes nothing.
 pub const GIVE_UP_HEADER: &str = "keyway-give-up";
 
 const STATUS_OK: u16 = 200;
@@ -86,7 +87,7 @@ struct Refusal {
 /// The body of a successful response.
 ///
 /// # Errors
-/// The status is another one than 200.
+/// The status is not 200.
 pub fn successful(response: Response) -> Result<Bytes, ApiError> {
     match response.status {
         STATUS_OK => Ok(response.body),
@@ -208,8 +209,9 @@ impl AuthenticatedClient {
         successful(send(self.request(Method::PUT, path), body, WRITE_TIMEOUT).await?)
     }
 
-    /// Fills slots with a numbered update. With `cut_off_after`, it does not wait longer for requests in flight, but
-    /// closes their connections: their server hangs. With `give_up_after`, it fails then.
+    /// Fills slots with a numbered update. The two limits end the proxy's wait for requests in flight: after
+    /// `cut_off_after` it closes their connections, because their server hangs, and after `give_up_after` the
+    /// update fails.
     ///
     /// # Errors
     /// The request failed.

@@ -30,17 +30,17 @@ pub struct ClientsReport {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClientLoad {
-    /// That user or name.
+    /// The ACL user, or the name of the clients.
     pub name: String,
-    /// Their open connections.
+    /// The open connections of these clients.
     pub connections: f64,
     /// The requests that were answered.
     pub requests_per_second: f64,
     /// The requests that were answered with an error.
     pub errors_per_second: f64,
-    /// The bytes that they have sent.
+    /// The bytes that the clients have sent.
     pub bytes_in_per_second: f64,
-    /// The bytes that they have received.
+    /// The bytes that the clients have received.
     pub bytes_out_per_second: f64,
 }
 
@@ -66,7 +66,8 @@ impl ClientLoad {
         self.bytes_out_per_second += other.bytes_out_per_second;
     }
 
-    /// Its largest share of any figure. So a client with few requests keeps its row if they are large, or fail.
+    /// The largest share that this row has of any figure of `total`. Rows are kept by this share, so that a
+    /// client with few requests keeps its row if its requests are large, or fail.
     fn largest_share(&self, total: &Self) -> f64 {
         let shares = [
             self.connections / total.connections,
@@ -75,7 +76,7 @@ impl ClientLoad {
             self.bytes_in_per_second / total.bytes_in_per_second,
             self.bytes_out_per_second / total.bytes_out_per_second,
         ];
-        // `max` ignores the shares of a total of 0, which are no numbers.
+        // `max` ignores the shares of a total of 0, which are NaN.
         shares.into_iter().fold(0.0, f64::max)
     }
 }

@@ -111,7 +111,7 @@ pub async fn request_online(dashboard: &str, body: Vec<u8>) -> Result<(), Online
     if response.status == STATUS_OK {
         return Ok(());
     }
-    // It refuses with other statuses than newer ones, and with plain text.
+    // Unlike newer dashboards, that of Codis 2.0 refuses with plain text, and uses other statuses.
     let text = excerpt(&String::from_utf8_lossy(&response.body));
     Err(failed(ApiError::Refused(format!("status {}: {text}", response.status))))
 }

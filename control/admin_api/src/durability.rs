@@ -26,7 +26,8 @@ pub fn join(slots: &[SlotForm], durability: &DurabilityForm) -> serde_json::Resu
     }
 }
 
-/// Returns the slots of a body, and its sets. Any other body is left to the parser of slots.
+/// Returns the slots of a body, and its settings for durable writes. Any other body is left to the parser of
+/// slots.
 #[must_use]
 pub fn split(body: &[u8]) -> (&[u8], DurabilityForm) {
     match body.starts_with(b"{").then(|| serde_json::from_slice::<Body<&RawValue, _>>(body)) {

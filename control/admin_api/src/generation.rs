@@ -9,7 +9,9 @@
 //! its backup, in use again   10-7 ── 20-8 ── 40-15      has not had 30-12, nor 20-9
 //! ```
 //!
-//! Invariants: G-1 a proxy refuses the updates of a dashboard whose store has not had the proxy's generation.
+//! Invariants: G-1 a proxy refuses the slot updates of a dashboard whose store has not had the generation of
+//! the proxy's slots. Otherwise a store that was restored from a backup would replace newer slots with old
+//! ones.
 //!
 //! Bounds: the last [`EPOCHS_MAX`] leaders that have changed the product.
 
@@ -24,7 +26,8 @@ use crate::product::ClientPort;
 /// The header of a slot update with an [`Announcement`] in JSON.
 pub const GENERATION_HEADER: &str = "keyway-generation";
 
-/// The query of a dashboard's request for statistics. Only then they have a [`RegistrationStats`].
+/// The query of a dashboard's request for statistics. Only with this query do the statistics contain
+/// [`RegistrationStats`].
 pub const FROM_DASHBOARD: (&str, &str) = ("from", "dashboard");
 
 const EPOCHS_MAX: usize = 32;
@@ -42,7 +45,7 @@ pub struct Generation {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Generations {
-    /// The last one of each leader. The current one is at the end.
+    /// The last generation of each leader. The current generation is at the end.
     last: Vec<Generation>,
     /// All generations up to this epoch are included.
     complete_until: u64,
@@ -87,7 +90,7 @@ impl Generations {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Announcement {
-    /// Its address.
+    /// The address of the dashboard.
     pub dashboard: String,
     /// The generations in the dashboard's store.
     pub generations: Generations,
@@ -154,34 +157,34 @@ impl Announcement {
 pub struct RegistrationStats {
     /// The last announcement.
     pub joined: Joined,
-    /// The generation of its last [`GroupsForm`]. `None` from versions that keep no groups.
+    /// The generation of the proxy's last [`GroupsForm`]. `None` from versions that keep no groups.
     pub groups_generation: Option<Generation>,
-    /// Whether its slots do not come from a dashboard.
+    /// Whether the proxy's slots do not come from a dashboard.
     pub has_own_slots: bool,
-    /// Whether it registers by itself after a restart.
+    /// Whether the proxy registers by itself after a restart.
     pub has_dashboard_argument: bool,
-    /// Whether it is stopping, and its last request has ended.
+    /// Whether the proxy is stopping, and its last request has ended.
     pub has_ended: bool,
-    /// Its placement rules.
+    /// The proxy's placement rules.
     pub placement: RuleSet,
-    /// What is wrong with them, or with the keys of scripts.
+    /// What is wrong with the placement rules, or with the keys of scripts.
     pub placement_problem: Option<String>,
     /// A warning for each port that other machines can use without a password.
     pub open_ports: Vec<String>,
-    /// Why its slots are not saved.
+    /// Why the proxy's slots are not saved.
     pub disk_problem: Option<String>,
     /// Why requests of its clients have just failed, by the address of the primary.
     pub refusals: BTreeMap<String, String>,
     /// A warning if a client that uses blocking commands has recently got an error because of a server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queue_errors: Option<String>,
-    /// Whether it has reached its limit of open files.
+    /// Whether the proxy has reached its limit of open files.
     pub is_out_of_files: bool,
-    /// Its mode. `None` from versions without durable writes.
+    /// The proxy's durability mode. `None` from versions without durable writes.
     pub durability: Option<DurabilityMode>,
     /// What its clients may do. `None` from versions without imports.
     pub access: Option<ClientAccess>,
-    /// Whether it expands compressed values. `None` from versions before 0.4.
+    /// Whether the proxy expands compressed values. `None` from versions before 0.4.
     pub expands_values: Option<bool>,
     /// The number of databases that its clients may select. `None` from versions before 0.5.
     pub databases: Option<u32>,
@@ -192,10 +195,10 @@ pub struct RegistrationStats {
     /// When its certificates expire, by their setting, in seconds since 1970.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub certificates: BTreeMap<String, u64>,
-    /// With durable writes: what the servers have last answered it.
+    /// With durable writes: what the servers have last answered the proxy.
     #[serde(skip_serializing_if = "Sightings::is_empty")]
     pub sightings: Sightings,
-    /// Whether it is not ready, because it cannot confirm writes that another proxy can.
+    /// Whether the proxy is not ready, because it cannot confirm writes that another proxy can.
     pub is_cut_off: bool,
     /// The [`process_name`] of earlier processes with its `state_dir` and another token.
     #[serde(skip_serializing_if = "Vec::is_empty")]

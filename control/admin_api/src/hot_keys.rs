@@ -10,7 +10,7 @@ pub const HOT_KEYS_PATH: &str = "/api/keyway/hotkeys";
 /// In a whole product, a key with fewer requests per second is not hot, even if no other one has more.
 const HOT_RATE_MIN: f64 = 1.0;
 
-/// The response.
+/// The keys with the most requests, as a proxy or a dashboard reports them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HotKeysReport {

@@ -1,6 +1,6 @@
 //! Groups the problems of a product by their common cause, for `status` and the page. Pure.
 //!
-//! So far, that is a machine on which nothing answers.
+//! So far, the only known cause is a machine on which nothing answers.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ pub struct IncidentReport {
     pub title: String,
     /// What clients notice.
     pub effect: String,
-    /// Whether it heals by itself, and what to do.
+    /// Whether the incident heals by itself, and what to do.
     pub advice: String,
     /// Whether some slots are not served.
     pub is_outage: bool,
@@ -45,7 +45,8 @@ pub struct IncidentReport {
 }
 
 impl ProblemReport {
-    /// The machine of the first address in its text. For the problem of one process, that is its machine.
+    /// The machine of the first address in the problem's text. If the problem is about one process, this is
+    /// the machine of that process.
     #[must_use]
     pub fn first_machine(&self) -> Option<String> {
         let has_port = |word: &&str| {
@@ -94,7 +95,7 @@ fn of_machine(report: &ProductReport, machine: String) -> IncidentReport {
         groups.iter().filter(has_lost_primary).map(|group| group.slots.len()).sum();
     let lacks_replica = |group: &&GroupReport| {
         !group.slots.is_empty()
-            && !group.servers.iter().any(|one| report.in_sync.contains(&one.addr))
+            && !group.servers.iter().any(|server| report.in_sync.contains(&server.addr))
     };
     let refuses_writes =
         report.durability == DurabilityMode::Strict && groups.iter().any(lacks_replica);

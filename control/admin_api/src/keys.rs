@@ -39,7 +39,7 @@ impl KeyLayout {
 pub struct KeyFacts {
     /// The slots of which a copy has left keys in other groups.
     pub leftovers: BTreeSet<u16>,
-    /// Whether the proxies expand compressed values. `None` stands for those that do not tell.
+    /// Whether the proxies expand compressed values. `None` stands for proxies that do not report this.
     pub expand_values: BTreeSet<Option<bool>>,
     /// When groups have last lost keys by a restart, in seconds since 1970.
     pub loss_times: BTreeSet<u64>,
@@ -89,7 +89,7 @@ pub struct KeyGroup {
 pub struct StreamPosition {
     /// The replication id.
     pub history: String,
-    /// The bytes before it.
+    /// The number of bytes before this position.
     pub offset: u64,
 }
 
@@ -98,7 +98,7 @@ pub struct StreamPosition {
 pub struct KeyMoment {
     /// Milliseconds since 1970.
     pub time_ms: u64,
-    /// How long clients have waited for it.
+    /// How long clients have waited for this moment.
     pub held_ms: u64,
     /// The position of each group of the layout.
     pub positions: Vec<StreamPosition>,
@@ -110,7 +110,7 @@ pub struct KeyMoment {
 pub enum KeyHold {
     /// All slots are held for a moment, at these positions of the groups.
     Held(Vec<StreamPosition>),
-    /// It may be possible soon.
+    /// The slots cannot be held now, but a later attempt may succeed.
     Later(String),
     /// The backup has to record changes.
     Impossible(String),
@@ -163,13 +163,13 @@ pub enum DuplicateRule {
 pub struct ImportReport {
     /// The addresses that the operator has given.
     pub given: Vec<String>,
-    /// The primaries that it reads, with their feeds.
+    /// The primaries that the import reads, with their feeds.
     pub sources: Vec<(String, ImportFeed)>,
-    /// What it is doing.
+    /// What the import is doing.
     pub phase: ImportPhase,
     /// Whether clients can read.
     pub serves_reads: bool,
-    /// The keys that it has copied or compared in this phase.
+    /// The keys that the import has copied or compared in this phase.
     pub keys: u64,
     /// The keys of the sources.
     pub keys_total: u64,
@@ -179,13 +179,13 @@ pub struct ImportReport {
     pub lag_ms: Option<u64>,
     /// The full copies that this leader has begun.
     pub copies: u64,
-    /// Why the last of them was necessary, unless it is the first.
+    /// Why the last full copy was necessary, unless it is the first.
     pub restart_reason: Option<String>,
-    /// Why it makes no progress.
+    /// Why the import makes no progress.
     pub error: Option<String>,
-    /// That is an outage of a source, after which it continues.
+    /// The `error` is an outage of a source, after which the import continues.
     pub is_cut: bool,
-    /// That needs an operator.
+    /// The `error` needs an operator.
     pub is_stuck: bool,
     /// What is left out, and what may harm a source.
     #[serde(default)]
@@ -219,6 +219,6 @@ pub struct KeyComparison {
     pub evicted: u64,
     /// Keys and function libraries that differ, are missing on one side, or are on two sources.
     pub differing: u64,
-    /// The first of them.
+    /// The first keys and function libraries that count as `differing`.
     pub examples: Vec<String>,
 }

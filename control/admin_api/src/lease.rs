@@ -4,7 +4,7 @@
 //! |------------------------------------|-------------------|---------------------------------------------------------|
 //! | `PUT /api/proxy/lease/{xauth}`     | leader, proxy     | whether the proxy needs a lease, and where it gets it   |
 //! | `PUT /api/keyway/grants?proxy=...` | proxy, dashboard  | the dashboard records that it has extended the lease    |
-//! | `GET /api/keyway/grants?proxy=...` | leader, dashboard | returns the time since then                             |
+//! | `GET /api/keyway/grants?proxy=...` | leader, dashboard | returns the time since the last extension               |
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub const GRANTS_PATH: &str = "/api/keyway/grants";
 /// The data of [`LeaseForm::directory`] while its proxy has to give up its lease.
 pub const DISMISSAL: &[u8] = b"dismissed";
 
-/// Where a proxy gets its lease. `null` as the body: it needs none.
+/// Where a proxy gets its lease. `null` as the body: the proxy needs no lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseForm {
     /// The kind of the coordinator: `zookeeper` or `etcd`.
@@ -82,7 +82,7 @@ pub fn grant_proof(product_name: &str, password: &Secret, dashboard: &str, proxy
     fleet_proof(product_name, password, &["grants", dashboard, proxy].map(str::to_owned))
 }
 
-/// How many of so many dashboards must extend a lease.
+/// How many dashboards must extend a lease, if there are `dashboards` in all.
 #[must_use]
 pub fn majority(dashboards: usize) -> usize {
     dashboards / 2 + 1

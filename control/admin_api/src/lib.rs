@@ -10,7 +10,7 @@
 //! | `moves.rs`     | slot migrations                                                 |
 //! | `model.rs`     | the description of a proxy                                      |
 //! | `product.rs`   | the state of a product, from a dashboard                        |
-//! | `problems.rs`  | the kinds of its problems                                       |
+//! | `problems.rs`  | the kinds of problems of a product                              |
 //! | `keys.rs`      | backups and imports of keys                                     |
 //! | `backups.rs`   | the results of backups                                          |
 //! | `memory.rs`    | what fills the memory of the servers                            |

@@ -60,7 +60,7 @@ impl LivenessQuery {
 pub struct LivenessReport {
     /// The servers that do not answer this observer, with the reason. All others do.
     pub silent: BTreeMap<String, String>,
-    /// Those of them that refuse connections. Observers before 0.4.0 name none.
+    /// The silent servers that refuse connections. Observers before 0.4.0 name none.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub refused: BTreeSet<String>,
 }

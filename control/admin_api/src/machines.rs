@@ -33,7 +33,7 @@ pub struct Observers {
 }
 
 impl Observers {
-    /// Whether they would be enough to find and replace a dead primary.
+    /// Whether the remaining observers would be enough to find and replace a dead primary.
     #[must_use]
     pub fn can_fail_over(&self) -> bool {
         let remaining = self.dashboards + self.proxies;
@@ -72,25 +72,25 @@ impl<'r> Machine<'r> {
         Self { report, name: machine_of(&format!("{host}:1")) }
     }
 
-    /// Whether the process with this address runs on it.
+    /// Whether the process with this address runs on this machine.
     #[must_use]
     pub fn has(&self, addr: &str) -> bool {
         machine_of(addr) == self.name
     }
 
-    /// Whether it has the primary of a group.
+    /// Whether this machine has the primary of a group.
     #[must_use]
     pub fn has_primary_of(&self, group: &GroupReport) -> bool {
         group.servers.first().is_some_and(|primary| self.has(&primary.addr))
     }
 
-    /// Whether it has any server of a group.
+    /// Whether this machine has any server of a group.
     #[must_use]
     pub fn has_server_of(&self, group: &GroupReport) -> bool {
         group.servers.iter().any(|server| self.has(&server.addr))
     }
 
-    /// Its servers, the primaries first.
+    /// The servers of this machine, the primaries first.
     #[must_use]
     pub fn servers(&self) -> Vec<&'r str> {
         let all = self.report.groups.iter().flat_map(|group| group.servers.iter().enumerate());
@@ -125,7 +125,7 @@ impl<'r> Machine<'r> {
         copies
     }
 
-    /// The dashboards and proxies that would remain without it.
+    /// The dashboards and proxies that would remain without this machine.
     #[must_use]
     pub fn other_observers(&self) -> Observers {
         let dashboards = dashboards(self.report);
@@ -139,7 +139,7 @@ impl<'r> Machine<'r> {
         }
     }
 
-    /// Whether it has the last proxy that answers.
+    /// Whether this machine has the last proxy that answers.
     #[must_use]
     pub fn has_last_proxy(&self) -> bool {
         self.has_proxy() && self.other_observers().proxies == 0
@@ -149,13 +149,13 @@ impl<'r> Machine<'r> {
         self.report.proxies.iter().any(|proxy| self.has(&proxy.admin_addr))
     }
 
-    /// The groups with slots that meet a condition.
+    /// The groups that have slots and a server on this machine, and that meet a condition.
     fn groups(&self, is_wanted: impl Fn(&GroupReport) -> bool) -> Vec<&'r GroupReport> {
         let serving = self.report.groups.iter().filter(|group| !group.slots.is_empty());
         serving.filter(|group| self.has_server_of(group) && is_wanted(group)).collect()
     }
 
-    /// Why it must not be stopped now. This is known before any of its servers is taken out of use.
+    /// Why this machine must not be stopped now. This is known before any of its servers is taken out of use.
     fn maintenance_obstacle(&self) -> Option<String> {
         let groups = self.report.groups.iter().filter(|group| self.has_server_of(group));
         let mut servers = groups.flat_map(|group| &group.servers);
@@ -168,7 +168,7 @@ impl<'r> Machine<'r> {
         silent_member.or_else(|| self.cost_of_absence().map(|cost| cost.text))
     }
 
-    /// What its absence would cost even if its primaries were replaced before.
+    /// What the absence of this machine would cost even if its primaries were replaced before.
     fn cost_of_absence(&self) -> Option<Cost> {
         let without_copy = self.groups(|group| self.other_copies(group).is_empty());
         if !without_copy.is_empty() {
@@ -191,7 +191,7 @@ impl<'r> Machine<'r> {
         None
     }
 
-    /// The worst consequence of its loss.
+    /// The worst consequence of the loss of this machine.
     fn loss(&self, facts: &SafetyFacts) -> Cost {
         if let Some(cost) = self.cost_of_absence() {
             return cost;
@@ -254,7 +254,7 @@ impl<'r> Machine<'r> {
     }
 }
 
-/// Such as `groups 1, 4`.
+/// Names the groups in a text, such as `groups 1, 4`.
 fn named(groups: &[&GroupReport]) -> String {
     let ids: Vec<_> = groups.iter().map(|group| group.id.to_string()).collect();
     match ids.len() {

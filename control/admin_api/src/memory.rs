@@ -11,7 +11,7 @@ pub const KEYS_PER_SECOND: u64 = 25_000;
 /// The last measurement.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemoryReport {
-    /// When it began, in milliseconds since 1970. This identifies it.
+    /// When the measurement began, in milliseconds since 1970. This time identifies the measurement.
     pub started_ms: u64,
     /// Whether keys are still being read.
     pub is_running: bool,
@@ -32,13 +32,13 @@ pub struct MeasuredGroup {
     pub server: String,
     /// The keys that were read.
     pub keys_read: u64,
-    /// All its keys.
+    /// The number of all keys of the group.
     pub keys: u64,
     /// Their memory.
     pub bytes: u64,
     /// The `used_memory_dataset` of the server, if that is much more than the sum of all its keys.
     pub larger_dataset: Option<u64>,
-    /// All keys were read, so these are no estimates.
+    /// All keys were read, so the figures are not estimates.
     pub is_complete: bool,
     /// Why none of its servers could be read to the end.
     pub error: Option<String>,
@@ -64,11 +64,11 @@ pub struct MemoryUsage {
 /// Some of the keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemoryPart {
-    /// What they have in common. Bytes other than printable ASCII are escaped.
+    /// What the keys have in common. Bytes other than printable ASCII are escaped.
     pub name: String,
     /// The number of listed prefixes that contain this one.
     pub depth: usize,
-    /// Their number.
+    /// The number of keys.
     pub keys: u64,
     /// Their memory.
     pub bytes: u64,
@@ -77,7 +77,7 @@ pub struct MemoryPart {
 /// A key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LargeKey {
-    /// Its name, or the beginning of a long one, escaped in the same way.
+    /// Its name, or the beginning of a long name. Bytes other than printable ASCII are escaped.
     pub name: String,
     /// Its group.
     pub group: u16,
@@ -88,6 +88,6 @@ pub struct LargeKey {
     pub kind: String,
     /// Its memory.
     pub bytes: u64,
-    /// The time until it expires.
+    /// The time until the key expires.
     pub ttl_ms: Option<u64>,
 }

@@ -122,9 +122,9 @@ pub enum StrayKeys {
     /// Refuse the move.
     #[default]
     Refuse,
-    /// Keep them. A key with the same name on the source replaces the stray key.
+    /// Keep the stray keys. A key with the same name on the source replaces the stray key.
     Keep,
-    /// Delete them before the slots are locked.
+    /// Delete the stray keys before the slots are locked.
     Delete,
 }
 
@@ -248,7 +248,7 @@ pub struct LockForm {
     pub copied_from: Option<String>,
 }
 
-/// The answer of a proxy to one that has restarted.
+/// The answer of a proxy to another proxy that has restarted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Included {
     /// All open moves include the restarted proxy. False while slots of a move without it are locked:
@@ -264,7 +264,7 @@ pub struct Included {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MoverReport {
-    /// Whether the proxy has a `state_dir`. Without it, it cannot move slots.
+    /// Whether the proxy has a `state_dir`. Without one, the proxy cannot move slots.
     pub has_state_dir: bool,
     /// The slots of unfinished moves.
     pub moving: SlotSet,
@@ -293,7 +293,7 @@ pub struct MoveReport {
     pub id: u64,
     /// One of [`MOVE_STATES`].
     pub state: Cow<'static, str>,
-    /// Whether it was cancelled: its slots return to their sources.
+    /// Whether the move was cancelled: its slots return to their sources.
     pub is_cancelled: bool,
     /// The slots.
     pub slots: SlotSet,
@@ -307,7 +307,7 @@ pub struct MoveReport {
     pub options: MoveOptions,
     /// The time of the request, in seconds since 1970.
     pub created_at: u64,
-    /// The time at which it ended, in seconds since 1970.
+    /// The time at which the move ended, in seconds since 1970.
     pub ended_at: Option<u64>,
     /// The progress.
     pub progress: Progress,
@@ -319,7 +319,7 @@ pub struct MoveReport {
     pub comparison: ComparisonReport,
     /// The error because of which it makes no progress.
     pub error: Option<String>,
-    /// The reason why it waits.
+    /// The reason why the move waits.
     pub waits_for: Option<String>,
     /// What the operator should know although the move was accepted.
     pub warning: Option<String>,
@@ -361,7 +361,7 @@ pub struct BatchReport {
     pub is_turned: bool,
     /// The error because of which it makes no progress.
     pub error: Option<String>,
-    /// The reason why it waits, or why it cannot be rolled back.
+    /// The reason why the batch waits, or why it cannot be rolled back.
     pub waits_for: Option<String>,
     /// The state of its copy; null if there is none.
     pub copy: Option<CopyReport>,

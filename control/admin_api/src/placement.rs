@@ -36,11 +36,12 @@ pub struct PlacementReport {
     pub placement: RuleSet,
     /// Requests whose keys are in several slots.
     pub uses: Vec<UsedKeys>,
-    /// Whether it splits transactions.
+    /// Whether the proxy splits transactions.
     pub splits_transactions: bool,
-    /// All that it has recorded. `None` from earlier versions, which cannot take part if keys move for new rules.
+    /// All that the proxy has recorded. `None` from earlier versions, which cannot take part if keys move for
+    /// new rules.
     pub usage: Option<KeyUsage>,
-    /// False from versions before 0.4.
+    /// Whether the proxy knows rules with `@join:`. False from versions before 0.4.
     pub knows_joins: bool,
 }
 
@@ -78,7 +79,7 @@ pub struct RuleChangePlan {
     pub warnings: Vec<String>,
 }
 
-/// A request to a proxy that changes the rules of several ones, or suggests rules for them.
+/// A request to a proxy that changes the rules of several proxies, or suggests rules for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PlacementRequest {
@@ -98,7 +99,7 @@ pub struct PlacementRequest {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PlacementAdvice {
-    /// Whether they work with the suggested rules.
+    /// Whether the clients work with the suggested rules.
     #[serde(flatten)]
     pub judgement: Judgement,
     /// Whether the clients work with the current rules.
@@ -111,11 +112,12 @@ pub struct PlacementAdvice {
     pub commands: Vec<UnreadyCommand>,
     /// The rules to add.
     pub rules: Vec<AdvisedRule>,
-    /// The prefixes that they leave spread as requested. Versions before 0.4 ignore such a request.
+    /// The prefixes that the suggested rules leave spread as requested. Versions before 0.4 ignore such a
+    /// request.
     pub spread: Vec<String>,
-    /// Further ones that they gather although no record needs that, the largest first.
+    /// Further prefixes that the suggested rules gather although no record needs it, the largest first.
     pub spreadable: Vec<SpreadablePrefix>,
-    /// Those that could be spread, too, with `cross_slot_transactions = "split"`.
+    /// The prefixes that could be spread, too, with `cross_slot_transactions = "split"`.
     pub spreadable_after_split: Vec<String>,
     /// The current joins that no record needs. Empty unless the verdict is `ready` without a change.
     pub needless: Vec<NeedlessRule>,
@@ -134,17 +136,18 @@ pub struct PlacementAdvice {
 pub struct AdvisedRule {
     /// The rule.
     pub rule: PlacementRule,
-    /// The framework that needs it.
+    /// The framework that needs the rule.
     pub framework: Option<String>,
-    /// The estimated number of keys that it puts into its fullest slot.
+    /// The estimated number of keys that the rule puts into its fullest slot.
     pub keys: u64,
-    /// The part of all requests with keys that it puts into its busiest slot, from 0 to 1. `None`: none was seen.
+    /// The part of all requests with keys that the rule puts into its busiest slot, from 0 to 1. `None`: none
+    /// was seen.
     pub requests: Option<f64>,
     /// The part of all keys that the rule puts into its fullest slot, from 0 to 1. `None`: no key
     /// was counted.
     #[serde(default)]
     pub share: Option<f64>,
-    /// The requests that need it.
+    /// The requests that need the rule.
     #[serde(default)]
     pub needs: Vec<RuleNeed>,
 }
@@ -157,7 +160,7 @@ pub struct SpreadablePrefix {
     pub prefix: String,
     /// The estimated number of its keys.
     pub keys: u64,
-    /// Their part of all keys, from 0 to 1.
+    /// The prefix's share of all keys, from 0 to 1.
     pub share: f64,
 }
 

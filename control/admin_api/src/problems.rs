@@ -1,6 +1,7 @@
 //! The kinds of the problems that a dashboard reports, with what they mean and what to do.
 //!
-//! Their names are stable: alerts and scripts use them. Reports carry them as text, because a newer leader may know more.
+//! The names of the kinds are stable: alerts and scripts use them. Reports carry the names as text, because a
+//! newer leader may know more kinds.
 
 /// The page of the manual that explains each kind under its name.
 pub const MANUAL_PAGE: &str = "docs/reference/problems.md";

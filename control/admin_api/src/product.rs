@@ -17,7 +17,8 @@ pub struct ProductReport {
     /// The addresses of the running dashboards, if they have a coordinator.
     #[serde(default)]
     pub dashboards: Vec<String>,
-    /// By address, also for a single dashboard. Empty for a version before 0.3.0.
+    /// The version of each dashboard by its address, also for a single dashboard. Empty for a version before
+    /// 0.3.0.
     #[serde(default)]
     pub dashboard_versions: std::collections::BTreeMap<String, String>,
     /// For how many seconds the dashboards have had no contact with the coordinator: this is the last known state. `None`:
@@ -32,7 +33,7 @@ pub struct ProductReport {
     /// The problems and then the warnings, for programs.
     #[serde(default)]
     pub details: Vec<ProblemReport>,
-    /// The common causes of some of them.
+    /// The common causes of some of the problems.
     #[serde(default)]
     pub incidents: Vec<crate::incidents::IncidentReport>,
     /// The setting `failover`: `off`, `advise` or `on`.
@@ -131,9 +132,9 @@ pub struct ProblemReport {
     pub is_warning: bool,
     /// The group that it concerns.
     pub group: Option<u16>,
-    /// What ends it without losing an acknowledged write.
+    /// What ends the problem without losing an acknowledged write.
     pub remedy: Option<RemedyReport>,
-    /// Without such a remedy, the ways to end it. The text says what each one may lose.
+    /// If there is no `remedy`, the ways to end the problem. The text says what each one may lose.
     #[serde(default)]
     pub choices: Vec<RemedyReport>,
 }
@@ -143,13 +144,13 @@ pub struct ProblemReport {
 pub struct FlawReport {
     /// The server.
     pub addr: String,
-    /// The kind that it would have as a problem.
+    /// The kind that the flaw would have as a problem.
     pub kind: String,
-    /// With the way to correct it.
+    /// What is wrong, and how to correct it.
     pub text: String,
     /// The server cannot be added.
     pub is_unusable: bool,
-    /// Its promotion would lose keys or refuse writes.
+    /// The promotion of the server would lose keys or refuse writes.
     pub is_loss: bool,
 }
 
@@ -173,7 +174,7 @@ pub struct SentinelReport {
     pub error: Option<String>,
     /// The groups of the product that it monitors.
     pub groups: usize,
-    /// Those whose primary does not answer it.
+    /// The monitored groups whose primary does not answer this Sentinel.
     pub down: usize,
 }
 
@@ -199,11 +200,11 @@ pub struct GroupReport {
 /// Data that a primary has lost at a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestartLossReport {
-    /// When it was found, in seconds since 1970.
+    /// When the loss was found, in seconds since 1970.
     pub time: u64,
     /// The keys of the primary when it was last seen with its data.
     pub keys_before: u64,
-    /// Its keys afterwards.
+    /// The keys of the primary after the restart.
     pub keys_after: u64,
 }
 
@@ -225,9 +226,9 @@ pub struct ServerReport {
     pub version: String,
     /// The number of keys in all databases.
     pub keys: u64,
-    /// Used memory in bytes, and its limit; 0: no limit.
+    /// Used memory in bytes.
     pub memory: u64,
-    /// See `memory`.
+    /// The limit of the memory in bytes; 0: no limit.
     pub memory_max: u64,
     /// The bytes by which the memory of a primary has grown per second in the last minutes. `None`: unknown.
     #[serde(default)]
@@ -268,7 +269,7 @@ pub struct ProxyReport {
     pub client_port: Option<ClientPort>,
     /// The address of its admin API.
     pub admin_addr: String,
-    /// Whether that uses HTTPS.
+    /// Whether the admin API uses HTTPS.
     #[serde(default)]
     pub has_tls: bool,
     /// Its data center.
@@ -299,7 +300,7 @@ pub struct ProxyReport {
 pub struct ClientPort {
     /// Whether its address for clients uses TLS.
     pub has_tls: bool,
-    /// A second port with TLS, if that address has none.
+    /// A second port with TLS, if the address for clients has no TLS.
     pub tls_port: Option<u16>,
     /// Whether clients with TLS must present a certificate.
     pub needs_certificate: bool,
@@ -312,15 +313,15 @@ pub struct ClientPort {
 /// Slots that are migrating together.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct MigrationReport {
-    /// The group that had them.
+    /// The group that had the slots.
     pub source: u16,
-    /// The group that receives them.
+    /// The group that receives the slots.
     pub target: u16,
     /// The slots.
     pub slots: SlotSet,
     /// Keys that have moved, without those that requests have moved.
     pub keys: u64,
-    /// Their bytes.
+    /// The bytes of the keys that have moved.
     pub bytes: u64,
     /// The estimated number of keys of the slots at the start, but at least `keys`.
     pub keys_total: u64,
@@ -328,7 +329,7 @@ pub struct MigrationReport {
     pub seconds: u64,
     /// The estimated remaining seconds.
     pub seconds_left: Option<u64>,
-    /// Why it makes no progress.
+    /// Why the migration makes no progress.
     pub error: Option<String>,
     /// The state of its copy; null if keys move one by one.
     #[serde(default)]
@@ -338,13 +339,13 @@ pub struct MigrationReport {
 /// A change that was requested.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventReport {
-    /// When it ended, in seconds since 1970.
+    /// When the change ended, in seconds since 1970.
     pub time: u64,
-    /// Who requested it.
+    /// Who requested the change.
     pub user: String,
     /// What was requested.
     pub action: String,
-    /// Why it failed.
+    /// Why the change failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// The order was accepted, and is executed later.
@@ -361,15 +362,15 @@ pub struct SilentPrimaryReport {
     pub addr: String,
     /// Seconds since the first question without an answer.
     pub seconds: u64,
-    /// The observers without an answer, and all of them.
+    /// The number of observers that get no answer.
     pub silent: usize,
-    /// See `silent`.
+    /// The number of all observers.
     pub observers: usize,
     /// Whether enough observers have had no answer for long enough.
     pub is_dead: bool,
     /// The replica that should take over.
     pub replica: Option<String>,
-    /// Why it does not take over by itself.
+    /// Why the replica does not take over by itself.
     pub obstacle: Option<String>,
 }
 
@@ -389,9 +390,10 @@ pub struct FailoverReport {
     pub offset: u64,
     /// The bytes of its replication stream that the old primary had sent to no replica, as far as they are known.
     pub lost_bytes: u64,
-    /// The time in which these writes were made, in milliseconds.
+    /// The time in which the lost writes were made, in milliseconds.
     pub lost_ms: u64,
-    /// The two amounts are lower bounds, because the process of the old primary has not answered since.
+    /// `lost_bytes` and `lost_ms` are lower bounds, because the process of the old primary has not answered
+    /// since.
     #[serde(default)]
     pub is_loss_unknown: bool,
     /// The migrating slots in which older keys may be lost, too, such as `0-99`.

@@ -17,7 +17,7 @@ pub const READINESS_PATH: &str = "/keyway/readiness";
 pub const SCRIPT_COMMANDS: [&str; 6] =
     ["eval", "evalsha", "fcall", "eval_ro", "evalsha_ro", "fcall_ro"];
 
-/// The response.
+/// What a proxy reports at [`READINESS_PATH`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReadinessReport {
@@ -36,7 +36,7 @@ pub struct ReadinessReport {
     pub placement: RuleSet,
     /// The name of its connections to servers. Empty from earlier versions.
     pub connection_name: String,
-    /// The servers on which it may also have connections without this name.
+    /// The servers on which the proxy may also have connections without `connection_name`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unnamed_on: Vec<String>,
     /// A script that was seen to use undeclared keys of other slots.
@@ -104,10 +104,11 @@ impl ReadinessReport {
     /// Whether clients use scripts or functions.
     #[must_use]
     pub fn has_scripts(&self) -> bool {
-        self.commands.iter().any(|one| one.is_script)
+        self.commands.iter().any(|command| command.is_script)
     }
 
-    /// Adds what records show under its rules. They outlast the counts of `commands`. `splits`: transactions are split.
+    /// Adds what the recorded requests show under the proxy's placement rules. The records outlast the counts
+    /// of `commands`. `splits` says whether the proxy splits transactions.
     pub fn add_records(&mut self, usage: &KeyUsage, splits: bool) {
         let placement = Placement::new(KeySpace::Codis, &self.placement.rules);
         let apart = Vec::from_iter(usage.links.iter().filter(|link| {
@@ -118,7 +119,7 @@ impl ReadinessReport {
             .find(|link| link.kind == UseKind::Undeclared)
             .map(|link| link.command.clone());
         self.has_cross_slot_scripts = apart.iter().any(|link| link.kind == UseKind::Declared);
-        let earlier = |command: &str, calls, is_script| UnreadyCommand {
+        let recorded = |command: &str, calls, is_script| UnreadyCommand {
             command: command.to_owned(),
             reason: if is_script {
                 "it may use keys that it does not declare"
@@ -130,14 +131,14 @@ impl ReadinessReport {
             is_script,
             ..UnreadyCommand::default()
         };
-        if self.only_server.is_some() && self.commands.iter().all(|one| one.is_script) {
+        if self.only_server.is_some() && self.commands.iter().all(|command| command.is_script) {
             let refused = apart.iter().filter(|link| link.kind != UseKind::Undeclared);
             self.commands.extend(joined_commands(
-                refused.map(|link| earlier(&link.command, link.calls, false)),
+                refused.map(|link| recorded(&link.command, link.calls, false)),
             ));
         }
         if !usage.scripts.is_empty() && !self.has_scripts() {
-            self.commands.push(earlier(
+            self.commands.push(recorded(
                 "eval",
                 usage.scripts.values().fold(0, |sum, script| script.calls.saturating_add(sum)),
                 true,
@@ -159,7 +160,8 @@ impl ReadinessReport {
                 is_script: true,
                 ..UnreadyCommand::default()
             });
-            let is_script = |one: &UnreadyCommand| SCRIPT_COMMANDS.contains(&one.command.as_str());
+            let is_script =
+                |called: &UnreadyCommand| SCRIPT_COMMANDS.contains(&called.command.as_str());
             report.commands.extend(called.filter(is_script));
         }
         Ok(report)
@@ -172,11 +174,11 @@ impl ReadinessReport {
 pub struct UnreadyCommand {
     /// Its full name in lower case.
     pub command: String,
-    /// Why it would fail.
+    /// Why the command would fail.
     pub reason: String,
     /// The number of such requests since the start of the proxy.
     pub calls: u64,
-    /// The first of them: the command and its keys, shortened.
+    /// The first such request: the command and its keys, shortened.
     pub example: String,
     /// The command runs scripts or functions, and is listed with any number of servers.
     pub is_script: bool,

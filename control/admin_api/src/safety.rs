@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// The route.
+/// The route of a dashboard for a [`SafetyReport`].
 pub const SAFETY_PATH: &str = "/api/keyway/safety";
 
-/// The response.
+/// What a site depends on, and what the loss of each machine would cost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SafetyReport {
     /// What the leader has observed.
@@ -48,9 +48,9 @@ pub struct MemberReport {
 /// A certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateReport {
-    /// The process that uses it.
+    /// The process that uses the certificate.
     pub owner: String,
-    /// In seconds since 1970.
+    /// When the certificate expires, in seconds since 1970.
     pub expires: u64,
 }
 
@@ -63,14 +63,14 @@ pub struct MachineReport {
     pub loss: Cost,
     /// Its servers in the order in which to take them out of use.
     pub servers: Vec<String>,
-    /// Why it must not be stopped now. The maintenance of each server has further checks.
+    /// Why the machine must not be stopped now. The maintenance of each server has further checks.
     pub maintenance_obstacle: Option<String>,
 }
 
 /// What a failure would cost.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cost {
-    /// How bad that is.
+    /// How bad the failure would be.
     pub severity: Severity,
     /// What would happen.
     pub text: String,

@@ -54,7 +54,7 @@ pub struct KeyLocation {
     pub key: String,
     /// Its slot.
     pub slot: u16,
-    /// The placement rule that decides it.
+    /// The placement rule that decides the slot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule: Option<String>,
     /// The state of the slot: `normal`, `held`, `locked`, `migrating` or `offline`.
@@ -79,10 +79,10 @@ pub const FIND_PATH: &str = "/api/keyway/find";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeyReport {
-    /// Where it belongs.
+    /// Where the key belongs.
     #[serde(flatten)]
     pub location: KeyLocation,
-    /// `None`: it does not exist, unless that is unknown.
+    /// What the server has stored. `None`: the key does not exist, or `unknown_because` is set.
     pub stored: Option<StoredKey>,
     /// Why it is unknown whether the key exists.
     pub unknown_because: Option<String>,
@@ -92,7 +92,7 @@ pub struct KeyReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StoredKey {
-    /// The server that has it. During a migration, that may be the source.
+    /// The server that has the key. During a migration, that may be the source.
     pub server: String,
     /// The reply to TYPE.
     #[serde(rename = "type")]

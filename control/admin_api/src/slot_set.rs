@@ -102,7 +102,7 @@ impl TryFrom<String> for SlotSet {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        // The key space with the most slots.
+        // The receiver's key space is unknown here, so the one with the most slots is used.
         if text.is_empty() { Ok(Self::default()) } else { Self::parse(&text, KeySpace::Cluster) }
     }
 }

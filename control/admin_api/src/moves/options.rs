@@ -12,7 +12,7 @@ impl MoveOptions {
     /// Checks the limits.
     ///
     /// # Errors
-    /// Which option is invalid.
+    /// An option is invalid. The text names the option.
     pub fn check(&self, key_space: KeySpace) -> Result<(), String> {
         let slot_count = usize::from(key_space.slot_count());
         if !(1..=slot_count).contains(&self.slots_at_once) {
