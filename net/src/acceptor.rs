@@ -21,11 +21,11 @@ pub struct Acceptor {
     /// socket, and then make the system call.
     readiness: tokio::net::TcpStream,
     keepalive: Duration,
-    /// `None` if it listens on all addresses.
+    /// The address of the listener. `None` if it listens on all addresses.
     local: Option<SocketAddr>,
-    /// New connections inherit their options.
-    passes_options: bool,
-    /// Connections that are older than these options may still wait.
+    /// New connections inherit their options from the listening socket.
+    are_options_inherited: bool,
+    /// The backlog may still have connections that arrived before the options of the listening socket were set.
     has_older: bool,
 }
 
@@ -36,7 +36,7 @@ pub struct Accepted {
     pub io: TcpStream,
     /// The address of the client.
     pub peer: SocketAddr,
-    /// The address to which it has connected. `None` for a Unix socket.
+    /// The address to which the client has connected. `None` for a Unix socket.
     pub local: Option<SocketAddr>,
 }
 
@@ -50,7 +50,8 @@ impl Acceptor {
         Ok(Self {
             keepalive,
             local: Some(listener.local_addr()?).filter(|addr| !addr.ip().is_unspecified()),
-            passes_options: cfg!(target_os = "linux") && configure(&listener, keepalive).is_ok(),
+            are_options_inherited: cfg!(target_os = "linux")
+                && configure(&listener, keepalive).is_ok(),
             has_older: true,
             readiness: tokio::net::TcpStream::from_std(
                 listener.as_fd().try_clone_to_owned()?.into(),
@@ -74,8 +75,8 @@ impl Acceptor {
                     }
                     accepted => accepted?,
                 };
-            let has_options = self.passes_options && !self.has_older;
-            // It fails if the client has already disconnected.
+            let has_options = self.are_options_inherited && !self.has_older;
+            // `configure` fails if the client has already disconnected.
             if has_options || configure(&io, self.keepalive).is_ok() {
                 let local = self.local.or_else(|| io.local_addr().ok());
                 return Poll::Ready(Ok(Accepted { io: io.into(), peer, local }));

@@ -26,7 +26,8 @@ impl Backoff {
 
     /// Starts again with the shortest delay, after a success.
     pub fn reset(&mut self) {
-        (self.delays, self.has_retried) = (0, false);
+        self.delays = 0;
+        self.has_retried = false;
     }
 
     /// The delay before the next attempt.

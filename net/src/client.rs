@@ -109,7 +109,7 @@ pub async fn within<T>(
     timeout(limit, conversation).await.unwrap_or(Err(ClientError::Timeout(limit)))
 }
 
-/// The buffer for one read, and when a new one is allocated.
+/// The size of the buffer for one read. It grows when fewer than `READ_BYTES_MIN` bytes are free.
 const READ_BYTES: usize = 8 * 1024;
 const READ_BYTES_MIN: usize = 512;
 
@@ -269,7 +269,7 @@ impl RedisClient {
         self.unread.is_empty() && read.is_pending()
     }
 
-    /// The socket, for a connection that pipelines requests itself. No reply must be pending.
+    /// The socket, for a connection that pipelines requests itself. There must be no pending reply.
     #[must_use]
     pub fn into_socket(self) -> Socket {
         self.io
@@ -288,7 +288,7 @@ pub fn info_field<'i>(info: &'i str, name: &str) -> Option<&'i str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
 }
 
-/// Whether the text of `INFO` has a section. Without it, a missing line means nothing.
+/// Whether the text of `INFO` has a section. Without the section, a missing line means nothing.
 #[must_use]
 pub fn has_info_section(info: &str, name: &str) -> bool {
     info.lines()
@@ -304,7 +304,8 @@ const LOST_SECONDS_MAX: i64 = 1_000_000_000;
 
 /// Checks that a server can serve the reads of a replica. `info` is the text of `INFO replication`.
 ///
-/// A replica that has lost its primary can, with older data. One that was restarted cannot until it has synchronized.
+/// A replica that has lost its primary can serve reads, with older data. A replica that was restarted cannot
+/// serve them until it has synchronized.
 ///
 /// # Errors
 /// [`ClientError::NoData`].
@@ -312,10 +313,11 @@ pub fn check_replica(info: &str) -> Result<(), ClientError> {
     if info_field(info, "role") == Some("master") {
         return Err(ClientError::NoData("it has the role of a primary"));
     }
-    // If it never had a connection, this is -1, or the time since 1970 in old versions.
+    // If the replica never had a connection, this is -1, or the time since 1970 in old versions.
     let lost_for = info_field(info, "master_link_down_since_seconds").map(str::parse::<i64>);
-    if lost_for.is_none_or(|seconds| seconds.is_ok_and(|one| (0..LOST_SECONDS_MAX).contains(&one)))
-    {
+    let has_synchronized = lost_for
+        .is_none_or(|parsed| parsed.is_ok_and(|seconds| (0..LOST_SECONDS_MAX).contains(&seconds)));
+    if has_synchronized {
         return Ok(());
     }
     Err(ClientError::NoData("it has not synchronized with its primary yet"))

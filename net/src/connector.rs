@@ -18,7 +18,7 @@ pub struct Connector<'a> {
 }
 
 impl<'a> Connector<'a> {
-    /// Without credentials and TCP keepalive.
+    /// A connector without credentials and without TCP keepalive.
     #[must_use]
     pub fn new(addr: &'a BackendAddr) -> Self {
         Self { addr, credentials: None, keepalive: Duration::ZERO, is_plain: false }
@@ -36,7 +36,7 @@ impl<'a> Connector<'a> {
         Self { keepalive, ..self }
     }
 
-    /// Ignores `backend_tls`, for a port that is no server.
+    /// Ignores `backend_tls`, for a port that does not belong to a server.
     pub(crate) fn without_tls(self) -> Self {
         Self { is_plain: true, ..self }
     }

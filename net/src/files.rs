@@ -1,4 +1,5 @@
-//! Writes stored files: whole despite a crash, and for their owner alone if they can contain a password.
+//! Writes stored files. A crash never leaves a file half written, and only the owner can read a file that may
+//! contain a password.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};

@@ -1,8 +1,8 @@
 //! Whether servers answer: the view of one observer.
 //!
-//! A new connection and a PING. Every reply counts, also an error: a server that loads its data, runs a script or
-//! requires a password is alive. If this process was suspended in the meantime, the result would only show that,
-//! so the server counts as alive.
+//! A check opens a new connection and sends a PING. Every reply counts, also an error: a server that loads
+//! its data, runs a script or requires a password is alive. If this process was suspended in the meantime,
+//! a missing reply would only show the suspension, so the server counts as alive.
 //!
 //! [`silent_servers`] asks once; an [`Observer`] answers repeated questions.
 //!
@@ -68,7 +68,8 @@ async fn failures<E: 'static, F: Future<Output = Result<(), E>> + 'static>(
     silent
 }
 
-/// Succeeds with any reply. A TLS handshake is none, because a tunnel can make it for a server that hangs.
+/// Succeeds with any reply. A TLS handshake does not count as a reply, because a tunnel can complete it for a
+/// server that hangs.
 async fn ping(addr: &str, ports: Ports) -> Result<(), ClientError> {
     let Ok(addr) = addr.parse::<BackendAddr>() else { return Ok(()) };
     let connector = Connector::new(&addr);

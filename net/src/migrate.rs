@@ -64,7 +64,8 @@ impl Migrate<'_> {
     }
 }
 
-/// Sets each deadline back if it is at most `ARGV[1]` milliseconds late. Any other one is that of a client.
+/// Sets each deadline back if it is at most `ARGV[1]` milliseconds late. Any other deadline was set by a
+/// client, and stays.
 const DEADLINE_SCRIPT: &str = "for i, key in ipairs(KEYS) do \
     local delay = redis.call('PEXPIRETIME', key) - ARGV[i + 1] \
     if delay > 0 and delay <= tonumber(ARGV[1]) then \
@@ -83,7 +84,8 @@ impl Deadlines {
         self.0.extend(reply.as_integer().filter(|ms| *ms > 0).map(|ms| (key.to_vec(), ms)));
     }
 
-    /// The request that restores them on the target, after a `MIGRATE` that has taken so long. `None`: no key expires.
+    /// The request that restores the deadlines on the target, after a `MIGRATE` that has taken
+    /// `transfer_time`. `None`: no key expires.
     #[must_use]
     pub fn correction(&self, transfer_time: Duration) -> Option<Vec<u8>> {
         if self.0.is_empty() {
@@ -101,8 +103,8 @@ impl Deadlines {
         Some(request)
     }
 
-    /// Whether the error of a correction is about a state that passes. A source that still has the keys then keeps them, so
-    /// that their next `MIGRATE` is corrected.
+    /// Whether the error of a correction is about a temporary state of the server. A source that still has
+    /// the keys then keeps them, so that their next `MIGRATE` is corrected.
     #[must_use]
     pub fn is_postponed(error: &[u8]) -> bool {
         let codes = ["READONLY ", "MASTERDOWN ", "LOADING ", "BUSY ", "MISCONF ", "NOREPLICAS "];
@@ -122,7 +124,7 @@ pub struct ServerMemory {
     pub used: u64,
     /// `maxmemory`; 0: no limit.
     pub limit: u64,
-    /// At the limit, it deletes keys instead of refusing writes.
+    /// At the limit, the server deletes keys instead of refusing writes.
     pub evicts: bool,
 }
 
@@ -147,7 +149,7 @@ impl ServerMemory {
         }
     }
 
-    /// The bytes that it can receive without refusing or evicting keys. `None`: it has no limit.
+    /// The bytes that the server can receive without refusing or evicting keys. `None`: it has no limit.
     #[must_use]
     pub fn room(self) -> Option<u64> {
         let reserve = (self.limit / RESERVE_DIVISOR).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);

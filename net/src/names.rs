@@ -16,12 +16,12 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout};
 
 const NAMES_MAX: usize = 1 << 14;
-/// The time for the name server if another address is known.
-const PATIENCE: Duration = Duration::from_millis(200);
-/// Dashboards vouch every two seconds.
+/// How long to wait for the name server if an earlier address may be used instead.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long an address may be used after a dashboard has vouched for it. Dashboards vouch every two seconds.
 const VOUCHED_FOR: Duration = Duration::from_secs(10);
 /// The texts of glibc and musl for a name server that is not reachable.
-const PASSING_ERRORS: [&str; 2] = ["Temporary failure", "Try again"];
+const TEMPORARY_ERRORS: [&str; 2] = ["Temporary failure", "Try again"];
 
 /// The last address of each `name:port`, and until when it may be used.
 type Known = BTreeMap<String, (SocketAddr, Instant)>;
@@ -35,7 +35,7 @@ fn known() -> MutexGuard<'static, Known> {
     known
 }
 
-/// The address of the last connection to a server. `None`: it has no name.
+/// The address of the last connection to a server. `None`: none is known, as for a server without a name.
 #[must_use]
 pub fn last_addr(server: &str) -> Option<SocketAddr> {
     known().get(server).map(|(addr, _)| *addr)
@@ -65,8 +65,8 @@ async fn resolve(
 ) -> io::Result<Vec<SocketAddr>> {
     let last = known().get(server).copied().filter(|(_, until)| Instant::now() < *until);
     let Some((addr, _)) = last else { return lookup.await };
-    match timeout(PATIENCE, lookup).await {
-        Ok(Err(error)) if PASSING_ERRORS.iter().any(|text| error.to_string().contains(text)) => {
+    match timeout(LOOKUP_TIMEOUT, lookup).await {
+        Ok(Err(error)) if TEMPORARY_ERRORS.iter().any(|text| error.to_string().contains(text)) => {
             Ok(vec![addr])
         }
         Ok(answer) => answer,

@@ -5,11 +5,11 @@
 //!                    └─ into memory: what the socket has not accepted
 //! ```
 //!
-//! Callers use ordinary reads and writes whenever a function of this module makes no progress. Those report the errors of
-//! sockets.
+//! Callers use ordinary reads and writes whenever a function of this module makes no progress. The ordinary
+//! calls report the errors of sockets.
 //!
-//! Bounds: [`PIPES_MAX`] pipes per [`Pipes`], each with two file descriptors. There are none while the process uses
-//! half of its file descriptors, because connections are more important.
+//! Bounds: [`PIPES_MAX`] pipes per [`Pipes`], each with two file descriptors. No pipe is opened while the
+//! process uses half of its file descriptors, because connections are more important.
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, PipeReader, PipeWriter, Read as _};
@@ -28,7 +28,7 @@ const PIPES_MAX: usize = 8;
 #[derive(Debug, Default)]
 pub struct Pipes {
     empty: RefCell<Vec<Pipe>>,
-    /// Each open pipe has a reference.
+    /// Counts the open pipes: each of them holds a reference.
     open: Arc<()>,
     /// The system has refused a pipe since the last [`Pipes::close_empty`].
     is_refused: Cell<bool>,
@@ -57,7 +57,7 @@ impl Pipes {
         Some(pipe)
     }
 
-    /// Returns the remaining bytes of a pipe, and keeps it for the next use.
+    /// Returns the remaining bytes of a pipe, and keeps the pipe for the next use.
     ///
     /// # Errors
     /// The pipe cannot be read.
@@ -115,7 +115,7 @@ fn open() -> io::Result<(PipeReader, PipeWriter)> {
 
     use rustix::process::{Resource, getrlimit};
 
-    /// Each packet needs 4 KB of it, so this is enough for 90 KB in packets of 1500 bytes.
+    /// Each packet needs 4 KB of a pipe's capacity, so this is enough for 90 KB in packets of 1500 bytes.
     const CAPACITY_BYTES: usize = 256 * 1024;
     let (reader, writer) = io::pipe()?;
     // A new descriptor has the lowest free number.

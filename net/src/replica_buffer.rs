@@ -6,9 +6,9 @@ pub const REPLICA_BUFFER_SETTING: &str = "client-output-buffer-limit";
 /// The limits for replicas, in bytes. 0 means no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaBufferLimit {
-    /// Above it, the server closes the connection at once.
+    /// Above this limit, the server closes the connection at once.
     pub hard: u64,
-    /// Above it, the server closes the connection after some time.
+    /// Above this limit, the server closes the connection after some time.
     pub soft: u64,
 }
 

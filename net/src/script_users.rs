@@ -11,7 +11,7 @@ use resp::value::Value;
 
 use crate::{ClientError, Credentials, RedisClient};
 
-/// The beginning of all their names.
+/// The beginning of the names of all script users.
 pub const SCRIPT_USER_PREFIX: &str = "keyway-scripts-";
 
 /// How long a proxy of version 0.2 keeps the connection of a script.
@@ -55,7 +55,7 @@ fn is_needed_by(user: &str, line: &str) -> bool {
     match owner(user) {
         _ if field(line, "user=") == user => true,
         Some(owner) => !name.is_empty() && token(name) == owner,
-        // Those proxies have no names. They log in as themselves after each script.
+        // Proxies of version 0.2 do not name their connections. They log in as themselves after each script.
         None => {
             name.is_empty()
                 && field(line, "cmd=") == "auth"
@@ -69,8 +69,9 @@ async fn connections(client: &mut RedisClient) -> Result<String, ClientError> {
     Ok(String::from_utf8_lossy(list.as_bytes().unwrap_or_default()).into_owned())
 }
 
-/// Deletes the script users of proxies that are not connected. A proxy passes the name of its own connections, and keeps the users
-/// that it still has. Nothing happens on a server that does not list its users.
+/// Deletes the script users of proxies that are not connected. A proxy passes the name of its own
+/// connections, and keeps the users for which `is_kept` returns true. Nothing happens on a server that does
+/// not list its users.
 ///
 /// # Errors
 /// The connection fails, or the server refuses a command for the removal.

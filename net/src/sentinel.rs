@@ -1,7 +1,7 @@
 //! How Redis Sentinels describe the primaries that they monitor.
 //!
-//! They monitor the primary of a group under the name `<product>-<group>`. Other names belong to other products.
-//! The proxies and the dashboard evaluate the same replies.
+//! Sentinels monitor the primary of a group under the name `<product>-<group>`. Other names belong to other
+//! products. The proxies and the dashboard evaluate the same replies.
 //!
 //! Pure.
 

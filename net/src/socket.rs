@@ -1,8 +1,8 @@
 //! The sockets of the proxy, to clients and to servers.
 //!
 //! [`Socket`] hides the kind of a connection: TCP or a Unix socket, TLS, or with the feature `sim` one end of a pipe in memory (`memory`). A new
-//! kind is a new case of `Stream`. Optimizations that need the descriptor ask for it with `Socket::as_plain`, and each has a
-//! way without it.
+//! kind is a new case of `Stream`. Optimizations that need the descriptor ask for it with `Socket::as_plain`,
+//! and each has a fallback for sockets without one.
 
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, OwnedFd};
@@ -59,7 +59,7 @@ impl Socket {
         }
     }
 
-    /// Whether it is encrypted. No other process can continue such a connection.
+    /// Whether the connection is encrypted. No other process can continue such a connection.
     #[must_use]
     pub fn is_tls(&self) -> bool {
         matches!(self.0, Stream::Tls(_))
@@ -238,7 +238,7 @@ pub fn poll_readable(io: &Socket, cx: &mut Context<'_>) -> Poll<io::Result<()>> 
 /// A task that reads without calling [`Self::is_readable`] first must replace this value with the default.
 #[derive(Debug, Default)]
 pub struct InputWatch {
-    /// The socket has the waker. It keeps it until it becomes readable.
+    /// The task's waker is registered with the socket, and stays registered until the socket becomes readable.
     is_registered: bool,
 }
 

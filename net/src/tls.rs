@@ -64,7 +64,7 @@ impl Tls {
         })
     }
 
-    /// Uses these certificates for all connections of the process. Must precede the first one.
+    /// Uses these certificates for all connections of the process. Must be called before the first connection.
     ///
     /// # Errors
     /// Other certificates are in use.
@@ -88,7 +88,7 @@ impl Tls {
         Some(TlsServer::new(self.admin.identity.clone()?, self.admin.trust.clone(), clients))
     }
 
-    /// Accepts the connections of the admin API. `None` if that has no TLS.
+    /// Accepts the connections of the admin API. `None` if the admin API has no TLS.
     #[must_use]
     pub fn admin_server(&self) -> Option<TlsServer> {
         if self.admin.is_enabled() { self.server(self.admin_clients) } else { None }

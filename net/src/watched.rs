@@ -22,7 +22,7 @@ type Parse<T> = Box<dyn Fn(&[Vec<u8>], Option<&T>) -> Result<T, String> + Send +
 
 /// A value that may become invalid with time.
 pub trait Expiring {
-    /// When that happens, in seconds of Unix time.
+    /// When the value becomes invalid, in seconds of Unix time.
     fn expires(&self) -> Option<u64> {
         None
     }
@@ -40,7 +40,7 @@ pub struct Watched<T> {
 struct Seen {
     /// What was parsed last.
     parsed: Contents,
-    /// What the last check has found, if that differs.
+    /// What the last check has found, if it differs from `parsed`.
     changed: Option<Contents>,
     error: Option<String>,
 }
@@ -159,13 +159,13 @@ impl WatchedFiles {
     /// Checks all files, and returns the state of those that have changed. Blocks while it reads.
     #[must_use]
     pub fn reload(&self) -> Vec<FileStatus> {
-        self.0.iter().filter(|one| one.reload()).map(|one| one.status()).collect()
+        self.0.iter().filter(|watched| watched.reload()).map(|watched| watched.status()).collect()
     }
 
     /// The state of all files.
     #[must_use]
     pub fn statuses(&self) -> Vec<FileStatus> {
-        self.0.iter().map(|one| one.status()).collect()
+        self.0.iter().map(|watched| watched.status()).collect()
     }
 
     /// What an operator has to correct.

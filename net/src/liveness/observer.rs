@@ -10,7 +10,8 @@
 //! recent PING, and a PING outlives its question. Each second still has a new connection, because an old one can wait for a
 //! retransmission long after the network has returned.
 //!
-//! Bounds: one new connection per second to a silent server; [`LATE_PINGS_MAX`] older ones in all, each for [`LATE_TIMEOUT`].
+//! Bounds: one new connection per second to a silent server; [`LATE_PINGS_MAX`] older connections in all,
+//! each for [`LATE_TIMEOUT`].
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -30,7 +31,7 @@ pub const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How much longer an answer counts for later questions.
 const LATE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Further PINGs end with their question.
+/// The most PINGs that may outlive their question. Further PINGs end with their question.
 const LATE_PINGS_MAX: usize = 128;
 
 /// Why a server has not answered.
@@ -48,12 +49,12 @@ impl From<ClientError> for Unanswered {
     }
 }
 
-/// The PINGs to one address. Each running one has a sender of `late`.
+/// The PINGs to one address. Each running PING has a sender of `late`.
 #[derive(Clone)]
 struct Pings {
-    /// When the newest one began.
+    /// When the newest PING began.
     begun: Instant,
-    /// Its result.
+    /// The result of the newest PING.
     result: watch::Receiver<Option<Result<(), Unanswered>>>,
     /// When the last late answer arrived.
     late: watch::Sender<Option<Instant>>,
@@ -102,7 +103,7 @@ impl Observer {
         Self { pings: Arc::default(), late_permits: Arc::new(Semaphore::new(LATE_PINGS_MAX)) }
     }
 
-    /// The one that all threads share.
+    /// The observer that all threads share.
     #[must_use]
     pub fn of_process() -> Self {
         static SHARED: LazyLock<Observer> = LazyLock::new(Observer::new);

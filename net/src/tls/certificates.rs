@@ -119,7 +119,8 @@ impl Authorities {
         Ok(Self { certificates, of_servers, of_clients })
     }
 
-    /// Whether a certificate is valid, and is one of the authorities itself. Those that sign themselves usually claim to be one.
+    /// Whether a certificate is valid, and is one of the authorities itself. Self-signed certificates usually
+    /// claim to be an authority.
     pub(super) fn include(&self, der: &CertificateDer<'_>, now: UnixTime) -> bool {
         let is_current = |parsed: Certificate| {
             let validity = parsed.tbs_certificate().validity();
@@ -234,14 +235,16 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     if all.is_empty() { Err("there is no certificate in PEM format".to_owned()) } else { Ok(all) }
 }
 
-/// Without the byte order marks of some editors, and with the usual label for the output of `openssl x509 -trustout`.
+/// The text of a PEM file without the byte order marks of some editors, and with the usual label for the
+/// output of `openssl x509 -trustout`.
 fn plain_pem(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes)
         .replace('\u{feff}', "")
         .replace(" TRUSTED CERTIFICATE-----", " CERTIFICATE-----")
 }
 
-/// rustls only parses version 3, and `x509_cert` is stricter in other points.
+/// The public key of a certificate. Two parsers are tried: rustls only parses version 3, and `x509_cert` is
+/// stricter in other points.
 fn public_key(der: &CertificateDer<'_>) -> Option<SubjectPublicKeyInfoDer<'static>> {
     if let Ok(parsed) = rustls::server::ParsedCertificate::try_from(der) {
         return Some(parsed.subject_public_key_info());

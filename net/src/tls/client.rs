@@ -30,7 +30,7 @@ pub struct TlsClient {
     is_enabled: bool,
     pub(super) trust: Trust,
     pub(super) identity: Option<Arc<Watched<Identity>>>,
-    /// The name that replaces the hosts.
+    /// The name that certificates must have instead of the host of the address.
     name: Option<ServerName<'static>>,
     accepted: Accepted,
 }
@@ -125,7 +125,7 @@ impl TlsClient {
     /// The current authorities, in PEM format.
     ///
     /// # Errors
-    /// There are none.
+    /// No authorities are configured, and the system has none.
     pub fn authorities_pem(&self) -> io::Result<String> {
         Ok(self.trust.authorities().map_err(super::stream::failure)?.pem())
     }

@@ -39,8 +39,8 @@ impl TlsServer {
         let builder = with_versions(ServerConfig::builder_with_provider(Arc::clone(provider())))
             .with_client_cert_verifier(Arc::clone(&certificates) as _);
         let mut config = builder.with_cert_resolver(certificates);
-        (config.session_storage, config.send_tls13_tickets) =
-            (Arc::new(NoServerSessionStorage {}), 0);
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
         config.ignore_client_order = true;
         Self(Arc::new(config))
     }

@@ -1,8 +1,9 @@
 //! An encrypted connection that behaves like a plain one.
 //!
-//! Writers of plain sockets never flush, and send a request again unless it was reported as written. So if a socket does not take
-//! all records of a write, all bytes but the last one are reported: a peer may have executed every request that ends before it.
-//! The writer then offers that byte again, which is reported when the last record is sent.
+//! Writers of plain sockets never flush, and send a request again unless it was reported as written. So if a
+//! socket does not take all records of a write, all bytes but the last one are reported as written: the peer
+//! may have executed every request that ends before that byte, and such a request must not be sent twice. The
+//! writer then offers that byte again, which is reported when the last record is sent.
 //!
 //! Bounds: one write of 64 KB, one read of [`READ_BYTES`] and one record.
 
@@ -94,7 +95,7 @@ impl<T> TlsStream<T> {
     /// Passes some of the bytes to rustls, and removes them.
     fn decrypt_some(&mut self, bytes: &mut &[u8]) -> io::Result<()> {
         if self.tls.read_tls(bytes)? == 0 {
-            // They follow the end of the connection.
+            // The remaining bytes follow the end of the connection.
             *bytes = &[];
         }
         self.tls.process_new_packets().map(drop).map_err(failure)
@@ -139,7 +140,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> TlsStream<T> {
             let mut rest = &bytes[..];
             while !rest.is_empty() && self.tls.is_handshaking() {
                 if let Err(error) = self.decrypt_some(&mut rest) {
-                    // The alert has the reason.
+                    // Send the alert, which tells the peer the reason.
                     let _ = poll_fn(|cx| Poll::Ready(self.poll_send(cx))).await;
                     return Err(error);
                 }
