@@ -1,6 +1,6 @@
 //! The JSON format of Codis' programs.
 //!
-//! They escape `&`, `<`, `>` and two separators, and read leniently: a missing or `null` member has
+//! Codis' programs escape `&`, `<`, `>` and two separators, and read leniently: a missing or `null` member has
 //! its zero value, and unknown members are ignored.
 
 use serde::Serialize;
@@ -18,7 +18,7 @@ pub trait Stored: Serialize + DeserializeOwned {
     /// The name of the type for error messages: "a slot".
     const WHAT: &'static str;
 
-    /// Whether it is written in several lines, indented by four spaces.
+    /// Whether the value is written in several lines, indented by four spaces.
     const IS_PRETTY: bool;
 
     /// Encodes the value.
@@ -75,7 +75,7 @@ fn forget_nulls(value: &mut Value) {
     }
 }
 
-/// Escapes the characters that Codis' programs escape. They occur only in strings.
+/// Escapes the characters that Codis' programs escape. In JSON, these characters occur only in strings.
 fn escape(bytes: Vec<u8>) -> Vec<u8> {
     let is_plain = |byte: &u8| !matches!(byte, b'&' | b'<' | b'>' | 0xe2);
     if bytes.iter().all(is_plain) {

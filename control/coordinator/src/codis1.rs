@@ -152,8 +152,8 @@ impl Paths {
         self.0.below("fence")
     }
 
-    /// The fence of the proxy at this address; empty. While it exists, no dashboard completes a
-    /// change without the proxy. Delete it only if the proxy is dead.
+    /// The fence of the proxy at this address; empty. While the fence exists, no dashboard completes a change
+    /// without the proxy. Delete the fence only if the proxy is dead.
     ///
     /// # Errors
     ///
@@ -201,8 +201,8 @@ impl Paths {
         self.response(action)?.child(proxy)
     }
 
-    /// The directory of the [`Lock`]s, whose names are [`LOCK_PREFIX`] and a number. The lowest one
-    /// holds the lock.
+    /// The directory of the [`Lock`]s, whose names are [`LOCK_PREFIX`] and a number. The node with the lowest
+    /// number holds the lock.
     #[must_use]
     pub fn locks(&self) -> NodePath {
         self.0.below("LOCK")

@@ -9,7 +9,7 @@
 //!   /codis3/PRODUCT/proxy/proxy-TOKEN
 //!   /codis3/PRODUCT/sentinel
 //!   /jodis/PRODUCT/proxy-TOKEN             for clients; belongs to the proxy's session
-//!   /zk/codis/db_PRODUCT/proxy/TOKEN       the same for clients of Codis 2
+//!   /zk/codis/db_PRODUCT/proxy/TOKEN       like the Jodis node, for clients of Codis 2
 //! ```
 //!
 //! The JSON is indented by four spaces and does not end with a newline. Its members are in the

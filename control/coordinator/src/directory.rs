@@ -191,8 +191,8 @@ fn new_session(root: &Path) -> io::Result<Attempt<(SessionId, File)>> {
     // The nodes of a dead session may exist without its file.
     let owners = load(root)?.map(|(tree, _)| tree.owners()).unwrap_or_default();
     let last = taken.iter().chain(&owners).max().copied().unwrap_or(0);
-    // Delete the files of dead sessions without nodes. The last one stays, so that no id is used
-    // twice.
+    // Delete the files of dead sessions without nodes. The file with the highest id stays, so that no id is
+    // used twice.
     for id in taken.iter().filter(|id| **id != last && !owners.contains(id)) {
         let path = sessions.join(id.to_string());
         if try_lock(&path, LockMode::Shared)?.is_some() {
@@ -276,16 +276,16 @@ impl Files {
 
     /// Reads the tree again if the file has changed.
     fn refresh(&self) -> io::Result<()> {
-        let number = match fs::metadata(self.root.join(TREE)) {
+        let inode = match fs::metadata(self.root.join(TREE)) {
             Ok(metadata) => Some(metadata.ino()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(error),
         };
-        let seen_number = {
+        let seen_inode = {
             let seen = lock(&self.seen);
             seen.file.as_ref().and_then(|file| file.metadata().ok()).map(|metadata| metadata.ino())
         };
-        if number == seen_number {
+        if inode == seen_inode {
             return Ok(());
         }
         if let Some((tree, file)) = load(&self.root)? {
@@ -337,7 +337,7 @@ impl Files {
                 continue;
             }
             let path = self.session_file(id);
-            // Without its file, no process holds its lock.
+            // If the file of a session is missing, no process can hold its lock.
             if !path.exists() || try_lock(&path, LockMode::Shared)?.is_some() {
                 dead.push(id);
             }
@@ -349,7 +349,7 @@ impl Files {
         self.root.join(SESSIONS).join(id.to_string())
     }
 
-    /// Reads the changes of other processes, and deletes the nodes of dead ones.
+    /// Reads the changes of other processes, and deletes the nodes of dead sessions.
     async fn follow_changes(self: Arc<Self>) {
         let mut ticks = interval(POLL_PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -14,7 +14,7 @@ pub enum CoordinatorError {
     Path {
         /// The text.
         text: String,
-        /// The rule that it violates.
+        /// The rule that the text violates.
         why: &'static str,
     },
     /// The node, or the parent of a node to create, does not exist.
@@ -95,7 +95,7 @@ pub enum CoordinatorError {
     Unreachable {
         /// Its addresses or its directory.
         at: String,
-        /// Why.
+        /// Why the connection has failed.
         cause: String,
     },
     /// The coordinator refuses the user or the password.
@@ -126,7 +126,7 @@ pub enum CoordinatorError {
     /// The store only has an old copy of the product.
     #[error("the product has moved to {place}: start with that coordinator")]
     Moved {
-        /// Where it is now.
+        /// Where the product is now.
         place: String,
     },
     /// The data of the node is invalid.
@@ -136,7 +136,7 @@ pub enum CoordinatorError {
         path: NodePath,
         /// The expected type.
         expected: &'static str,
-        /// Why it is invalid.
+        /// Why the data is invalid.
         cause: String,
     },
 }

@@ -8,7 +8,7 @@
 //! | its version        | the key's version minus one                                          |
 //! | a session          | a lease with heartbeats                                              |
 //! | a session's node   | a key with that lease                                                |
-//! | sequential numbers | a counter with the key `PARENT//sequence`, which is no valid path    |
+//! | sequential numbers | a counter with the key `PARENT//sequence`, which is an invalid path  |
 //! | a change           | a transaction that fails if the nodes have changed ([`commit`])      |
 //! | a watch            | a stream of events after the revision that was read                  |
 //!
@@ -104,7 +104,7 @@ impl EtcdSession {
             .await
             .map_err(|_| unreachable(format!("no session after {:?}", timeouts.connect)))?
             .map_err(|error| {
-                if refusal(&error) {
+                if is_refused_login(&error) {
                     CoordinatorError::Refused { at: addrs.to_owned() }
                 } else {
                     unreachable(cause(&error))
@@ -130,7 +130,7 @@ fn seconds(timeout: Duration) -> i64 {
     i64::try_from(whole).unwrap_or(i64::MAX)
 }
 
-fn refusal(error: &Status) -> bool {
+fn is_refused_login(error: &Status) -> bool {
     let text = error.message();
     // Wrong credentials, or none where the server requires them.
     text.contains("authentication failed") || text.contains("user name is empty")
@@ -141,7 +141,7 @@ impl Drop for EtcdSession {
         let is_over = self.connection.session.events().state().is_over();
         self.connection.session.end(SessionState::Closed);
         // Revoke the lease in the background if there is a runtime; otherwise it expires.
-        if let (false, Ok(runtime)) = (is_over, tokio::runtime::Handle::try_current()) {
+        if !is_over && let Ok(runtime) = tokio::runtime::Handle::try_current() {
             let client = self.connection.client.clone();
             let lease = self.connection.lease;
             runtime.spawn(async move {
@@ -168,7 +168,7 @@ impl Connection {
             CoordinatorError::SessionOver
         } else if cause.contains("permission denied") {
             CoordinatorError::Denied { path }
-        } else if refusal(error) || cause.contains(INVALID_TOKEN) {
+        } else if is_refused_login(error) || cause.contains(INVALID_TOKEN) {
             CoordinatorError::Refused { at: self.at.clone() }
         } else if cause.contains(NO_SPACE) {
             CoordinatorError::Broken { cause }

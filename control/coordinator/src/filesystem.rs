@@ -1,23 +1,23 @@
 //! The directory that Codis 3 uses as a coordinator (`--filesystem`), for a dashboard that takes over a
 //! product of a codis-dashboard. A codis-dashboard can open the directory again afterwards.
 //!
-//! The format has no sessions, watches and versions. So only one process of Keyway can use the directory
-//! at a time, which has all sessions: [`Filesystem::open`] opens the first one, and
-//! [`Filesystem::open_session`] further ones. The kernel releases the lock of a dead process, so it never
-//! has to be removed. `disk.rs` describes the files.
+//! The format has no sessions, watches and versions. So only one process of Keyway can use the directory at a
+//! time, and all sessions belong to that process: [`Filesystem::open`] opens the first one, and
+//! [`Filesystem::open_session`] further ones. The kernel releases the lock of a dead process, so nobody has
+//! to remove the lock by hand. `disk.rs` describes the files.
 //!
 //! Codis' programs can use the directory at the same time. Their changes are noticed before our next
 //! operation, so a change of an older version is refused. Watches notice them with the next heartbeat. A
 //! program that changes the files without Codis' lock is not noticed.
 //!
-//! Codis' programs fail if that lock is taken. So only changes take it, and reads and heartbeats do not.
+//! Codis' programs fail if their lock is taken. So only changes take Codis' lock; reads and heartbeats do not.
 //!
 //! Compared with the other coordinators:
 //!
 //! * Versions begin at 0 again when the directory is opened.
 //! * An empty node without children is a folder, which Codis cannot read as a node.
 //! * The nodes of a session exist until its process or the next one deletes them, so a codis-dashboard can
-//!   see those of a process that has crashed.
+//!   see the nodes of a process that has crashed.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -42,7 +42,8 @@ mod files;
 /// The delay before a busy lock is tried again. Operations of Codis take a few milliseconds.
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(2);
 
-/// If the same operation of another program seems to last longer, that program may have crashed. Only the lock shows it.
+/// If the same operation of another program seems to last longer, that program may have crashed. Only an
+/// attempt to take the lock shows whether it has.
 const OPERATION_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// A session with a directory of Codis 3.
@@ -188,8 +189,12 @@ impl Shared {
             match looked.await {
                 Ok(Look::Current) => return Ok(Arc::clone(&lock(&self.seen))),
                 Ok(Look::Busy(text)) if text == operation => {}
-                Ok(Look::Busy(text)) => (operation, since) = (text, Instant::now()),
-                // An error that is not the result of a concurrent change happens again.
+                Ok(Look::Busy(text)) => {
+                    operation = text;
+                    since = Instant::now();
+                }
+                // An error may result from a concurrent change. Any other error happens again with the lock,
+                // and is reported then.
                 Ok(Look::NeedsLock) | Err(_) => break,
             }
             sleep(LOCK_RETRY_DELAY).await;

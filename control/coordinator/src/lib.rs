@@ -92,7 +92,7 @@ pub struct Stat {
     pub created: i64,
     /// Whether the node belongs to a session.
     pub lifetime: Lifetime,
-    /// Whether it belongs to this session.
+    /// Whether the node belongs to this session.
     pub is_ours: bool,
 }
 
@@ -116,8 +116,8 @@ pub enum Lifetime {
 
 /// The permissions for a node, if the coordinator has access lists (ZooKeeper).
 ///
-/// Codis uses the same two. They apply to all clients; with a user and a password, only to that
-/// user.
+/// Codis uses the same two kinds. The permissions apply to all clients; with a user and a password, only to
+/// that user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permissions {
     /// All permissions: read, write, change the access list, create and delete children.

@@ -47,7 +47,7 @@ pub(crate) trait Store: fmt::Debug + Send + Sync + 'static {
     /// Makes the changes.
     fn apply<'a>(&'a self, changes: &'a [Change]) -> PendingAnswer<'a, Vec<NodePath>>;
 
-    /// The directory of its files.
+    /// The directory of the store's files. `None`: the store has no files.
     fn root(&self) -> Option<&Path> {
         None
     }
@@ -206,7 +206,7 @@ impl<C: HasLocal> Coordinator for C {
             let write = move || {
                 let mut file = File::create(path)?;
                 file.write_all(&[b'\n'; 4096]).and_then(|()| file.sync_data())?;
-                // Otherwise, the next check would use the same space.
+                // Release the space. Otherwise the next check would reuse it, and succeed on a full disk.
                 file.set_len(0)
             };
             let written =

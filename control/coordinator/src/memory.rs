@@ -34,12 +34,13 @@ pub struct MemoryStore(Arc<Server>);
 
 struct Server {
     state: Mutex<State>,
-    /// A channel wakes its receivers in random order, and a simulation needs the same one each time. So each has its own.
+    /// One channel for each receiver: a shared channel wakes its receivers in random order, and a simulation
+    /// needs the same order in each run.
     revisions: Mutex<Vec<watch::Sender<i64>>>,
     silence: watch::Sender<Silence>,
 }
 
-/// Whose calls wait.
+/// The sessions whose calls wait without an answer.
 #[derive(Debug, Default)]
 struct Silence {
     is_frozen: bool,

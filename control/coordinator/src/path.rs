@@ -29,7 +29,7 @@ impl NodePath {
     ///
     /// # Errors
     ///
-    /// The text violates a rule; the error names it.
+    /// The text violates a rule; the error names the rule.
     pub fn new(text: impl Into<String>) -> Result<Self, CoordinatorError> {
         let text = text.into();
         match fault(&text) {

@@ -6,16 +6,15 @@
 //! ```
 //!
 //! A coordinator ends a session after the session's timeout without contact, and deletes its nodes.
-//! It can report that only after the contact is restored, which is too late for users who rely on
-//! their nodes. So the session has its own clock: it sends a heartbeat at least every third of the timeout,
-//! and ends after a timeout without an answer, even if the client library still tries to reconnect.
-//! The clock counts from the time when the last answered heartbeat was *sent*, and the coordinator
-//! from the time when it arrived, so our clock never ends the session later. Only heartbeats count:
-//! another answer may come from a server that is disconnected from the others and does not know the
-//! state of the session.
+//! The coordinator can only report the end after the contact is restored, which is too late for users who
+//! rely on their nodes. So the session has its own clock: it sends a heartbeat at least every third of the
+//! timeout, and ends after a timeout without an answer, even if the client library still tries to reconnect.
+//! The clock counts from the time when the last answered heartbeat was *sent*, and the coordinator from the
+//! time when it arrived, so our clock never ends the session later. Only heartbeats count: another answer may
+//! come from a server that is disconnected from the others and does not know the state of the session.
 //!
-//! Invariants: C-1 a session that is over never continues. C-2 a call ends with its time limit or
-//! with its session.
+//! Invariants: C-1 a coordinator session that is over never continues, because its nodes may have been
+//! deleted. C-2 a call to a coordinator ends at the latest with its time limit or with its session.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -72,7 +71,7 @@ pub enum SessionState {
 }
 
 impl SessionState {
-    /// Whether the session is over. Then connect again.
+    /// Whether the session is over. If so, the user has to connect again.
     #[must_use]
     pub fn is_over(self) -> bool {
         match self {
@@ -133,7 +132,8 @@ impl SessionEvents {
 #[derive(Debug)]
 pub(crate) struct Session {
     state: watch::Sender<SessionState>,
-    /// Wakes its tasks in a fixed order, unlike `state`. A simulation depends on that.
+    /// Notified when the session ends. Unlike `state`, it wakes its tasks in a fixed order, on which a
+    /// simulation depends.
     ended: Arc<Notify>,
     /// When the last answered heartbeat was sent.
     last_contact: Arc<Mutex<Instant>>,
@@ -191,7 +191,8 @@ impl Session {
         self.change(if is_closing { SessionState::Closed } else { state });
     }
 
-    /// The store has answered that the session is over. During a close, that must not interrupt the close call.
+    /// The store has answered that the session is over. During a close, this answer must not interrupt the
+    /// close call.
     fn note_end(&self) {
         if !self.is_closing.load(Ordering::Relaxed) {
             self.change(SessionState::Expired);
@@ -269,7 +270,7 @@ impl Session {
         self.keep_every(self.timeouts.session / 3, heartbeat).await;
     }
 
-    /// Like [`keep`](Self::keep), but with this interval between heartbeats. A shorter one leaves
+    /// Like [`keep`](Self::keep), but with this interval between heartbeats. A shorter interval leaves
     /// more time to reconnect.
     pub(crate) async fn keep_every<F>(&self, interval: Duration, heartbeat: impl Fn() -> F)
     where

@@ -6,8 +6,8 @@
 //! A watch remembers the [`Mark`] of its node; the node has changed when the mark has. So there are
 //! no lists of watchers and no events that could be lost.
 //!
-//! Invariants: C-3 every node except the root has a parent. C-4 marks never repeat, because
-//! revisions increase.
+//! Invariants: C-3 every node of a coordinator's tree except the root has a parent. C-4 the marks that
+//! watches compare never repeat, because revisions increase; so no watch misses a change.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ struct Entry {
     /// UTF-8 is stored as text, which is readable; other data as a list of numbers.
     data: Data,
     version: i64,
-    /// The revision that created it.
+    /// The revision that created the node.
     created: i64,
     /// The revision that last wrote the data.
     set: i64,
@@ -139,7 +139,7 @@ impl Tree {
         self.nodes.insert(path.as_str().to_owned(), entry);
     }
 
-    /// The counterpart of [`learn`](Self::learn).
+    /// Returns a node in the form that [`learn`](Self::learn) takes. `None` if it does not exist.
     #[cfg(feature = "etcd")]
     pub(crate) fn known(&self, path: &NodePath) -> Option<Known> {
         let entry = self.nodes.get(path.as_str())?;
@@ -255,7 +255,7 @@ impl Tree {
     /// The changes that delete the nodes of a session.
     pub(crate) fn end_of_session(&self, session: SessionId) -> Vec<Change> {
         let owned = self.nodes.iter().filter(|(_, entry)| entry.owner == Some(session));
-        // They have no children, so the order does not matter.
+        // The nodes of a session have no children, so the order does not matter.
         owned
             .filter_map(|(path, _)| NodePath::new(path.clone()).ok())
             .map(|path| Change::Delete { path, version: None })

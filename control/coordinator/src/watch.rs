@@ -18,8 +18,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Waits for the next change of a node. Dropping it removes the watch.
 ///
-/// The watch is set together with the read, so no change between the two is missed. It does not
-/// contain the change: read the node again.
+/// The watch is set together with the read, so no change between the two is missed. A watch does not contain
+/// the change: read the node again.
 pub struct Watch {
     fired: Pin<Box<dyn Future<Output = ()> + Send>>,
     session: SessionEvents,
@@ -54,10 +54,11 @@ impl fmt::Debug for Watch {
 }
 
 /// Reads a node and passes it to `apply`, again after each change, until the session is over.
-/// Failed calls are passed to `apply` as well, and repeated after a delay. Returns why it ended.
+/// Failed calls are passed to `apply` as well, and repeated after a delay. Returns the error that has ended
+/// the loop.
 ///
-/// The last state of the node is always reported; intermediate states may be skipped. Dropping the
-/// future ends it.
+/// The last state of the node is always reported; intermediate states may be skipped. Dropping the future
+/// ends the loop.
 pub async fn follow(
     coordinator: &dyn Coordinator,
     path: &NodePath,

@@ -6,7 +6,7 @@
 //! timeout without contact, or when a server reports it.
 //!
 //! Nodes get the same access lists as in Codis: all permissions for directories, and all except
-//! creating children for files. They apply to all clients or, with credentials, to users with the
+//! creating children for files. The permissions apply to all clients or, with credentials, to users with the
 //! same credentials.
 //!
 //! A single change uses a plain request that servers support since 3.4. Several changes use a
@@ -123,8 +123,9 @@ impl Connection {
         self.take();
     }
 
-    /// The leader answers this request, and the leader decides when sessions expire. Reads are
-    /// answered by the server that we are connected to, which may be disconnected from the leader.
+    /// A heartbeat is a `sync`, because ZooKeeper's leader answers that request, and the leader decides when
+    /// sessions expire. Reads are answered by the server that we are connected to, which may be disconnected
+    /// from the leader.
     async fn send_heartbeat(&self) -> Result<(), CoordinatorError> {
         let root = NodePath::root();
         let answer = self.client()?.sync("/").await;
@@ -144,7 +145,7 @@ impl Connection {
             };
             match state {
                 zk::SessionState::Disconnected => self.session.lose_contact(),
-                // The next heartbeat confirms it.
+                // The session only counts as connected again after the next answer.
                 zk::SessionState::SyncConnected | zk::SessionState::ConnectedReadOnly => {}
                 zk::SessionState::AuthFailed => self.session.end(SessionState::Refused),
                 // The client was dropped; the reason is already reported.

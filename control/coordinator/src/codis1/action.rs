@@ -22,10 +22,10 @@ pub struct SlotRange {
     pub from: i32,
     /// The last slot; -1 if there is none.
     pub to: i32,
-    /// Their [`SlotStatus`](super::SlotStatus). Unknown values are accepted, because the slots'
+    /// The new [`SlotStatus`](super::SlotStatus). Unknown values are accepted, because the slots'
     /// nodes contain the actual status.
     pub status: String,
-    /// The group that serves them.
+    /// The group that serves the slots.
     pub group_id: i32,
 }
 
@@ -35,7 +35,8 @@ impl Default for SlotRange {
     }
 }
 
-/// A change. It contains the changed object as of that time; the node contains its current state.
+/// A change. The event contains the object as it was at the time of the change; the node of the object
+/// contains the current state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ActionEvent {
     /// A slot has changed.

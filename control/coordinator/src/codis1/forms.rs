@@ -12,7 +12,7 @@ use crate::codec::null_if_empty;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SlotStatus {
-    /// No group serves it.
+    /// No group serves the slot.
     #[default]
     Offline,
     /// The group of the slot serves it.
@@ -62,7 +62,7 @@ pub struct Slot {
     /// Its number.
     #[serde(default)]
     pub id: i32,
-    /// The group that serves it, or the target group during a migration; -1 for none.
+    /// The group that serves the slot, or the target group during a migration; -1 for none.
     pub group_id: i32,
     /// Its state.
     pub state: SlotState,

@@ -12,7 +12,7 @@ use crate::codec::is_zero;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ActionState {
-    /// None.
+    /// The slot has no migration.
     #[default]
     #[serde(rename = "")]
     Nothing,
@@ -68,7 +68,7 @@ pub struct SlotAction {
 pub struct Slot {
     /// Its number.
     pub id: u16,
-    /// The group that serves it; 0 for none.
+    /// The group that serves the slot; 0 for none.
     pub group_id: u16,
     /// The pending operation.
     pub action: SlotAction,
@@ -81,7 +81,7 @@ pub struct Slot {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SyncState {
-    /// None.
+    /// No synchronization was requested.
     #[default]
     #[serde(rename = "")]
     Nothing,
@@ -126,7 +126,7 @@ pub struct GroupServer {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PromotingState {
-    /// None.
+    /// The group has no promotion.
     #[default]
     #[serde(rename = "")]
     Nothing,
@@ -171,12 +171,12 @@ pub struct Sentinels {
     /// Their addresses.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<String>,
-    /// Whether they may have an older version of the groups.
+    /// Whether the Sentinels may have an older version of the groups.
     pub out_of_sync: bool,
 }
 
 /// A proxy.
-// It repeats `admin_api::Model`, because `coordinator` and `admin_api` must not depend on each other.
+// This type repeats `admin_api::Model`, because `coordinator` and `admin_api` must not depend on each other.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Proxy {
@@ -228,10 +228,10 @@ pub struct Dashboard {
     pub pwd: String,
     /// The operating system as free text.
     pub sys: String,
-    /// The admin address of the proxy that runs it, with `keyway serve`. Ignored by Codis.
+    /// The admin address of the proxy that runs the dashboard, with `keyway serve`. Ignored by Codis.
     #[serde(skip_serializing_if = "is_zero")]
     pub own_proxy: String,
-    /// The warning if other machines can use it without a password. Ignored by Codis.
+    /// The warning if other machines can use the dashboard without a password. Ignored by Codis.
     #[serde(skip_serializing_if = "is_zero")]
     pub open_port: String,
     /// The version of Keyway. Ignored by Codis.

@@ -44,7 +44,7 @@ use crate::Timeouts;
 /// The error of etcd for an unknown or expired token. Before version 3.5 it can have any code.
 pub(super) const INVALID_TOKEN: &str = "invalid auth token";
 
-/// Its error for all writes after it has reached its quota.
+/// The error of etcd for all writes after it has reached its quota.
 pub(super) const NO_SPACE: &str = "database space exceeded";
 /// etcd closes a connection that pings more often than every five seconds, or without an open stream.
 const PING_PERIOD: Duration = Duration::from_secs(6);
@@ -61,7 +61,7 @@ pub(super) struct Client {
 }
 
 struct User {
-    /// Locked during a login, so that calls with the same expired token cause only one.
+    /// Locked during a login, so that calls with the same expired token cause only one login.
     login: Mutex<AuthenticateRequest>,
     token: watch::Sender<Token>,
 }
@@ -106,7 +106,8 @@ impl Client {
         self.call(TXN, request).await
     }
 
-    /// A transaction that must only be executed once. The read before it has found a member that works.
+    /// A transaction that must only be executed once. It only goes to the current member, which the preceding
+    /// read has found to work.
     pub(super) async fn write(&self, request: TxnRequest) -> Result<TxnResponse, Status> {
         let channel = self.members.current()?;
         self.with_token(|token| send(channel.clone(), TXN, request.clone(), token)).await
@@ -174,7 +175,7 @@ impl Client {
         call(self.log_in(user, token).await?).await
     }
 
-    /// Returns another token than the expired one.
+    /// Returns a token to replace the expired one. Logs in, unless another call has already done so.
     async fn log_in(&self, user: &User, expired: Token) -> Result<Token, Status> {
         let login = user.login.lock().await;
         if *user.token.borrow() == expired {
@@ -184,7 +185,7 @@ impl Client {
                 Ok(AuthenticateResponse { token }) => {
                     Some(token.parse().map_err(|_| Status::internal("the token is not text"))?)
                 }
-                // So credentials can be distributed before etcd requires them.
+                // This is not an error, so that credentials can be distributed before etcd requires them.
                 Err(error) if error.message().contains("authentication is not enabled") => None,
                 Err(error) => return Err(error),
             });
@@ -221,7 +222,8 @@ where
     Ok(ready(channel).await?.unary(request(message, token), path, codec).await?.into_inner())
 }
 
-/// Opens a stream with one request. It stays open, because a gRPC proxy of etcd would end the responses with it.
+/// Opens a stream with one request. The stream of requests stays open, because a gRPC proxy of etcd would end
+/// the responses as soon as the requests end.
 async fn open<Q, R>(
     channel: Channel,
     path: &'static str,
@@ -283,12 +285,12 @@ fn request<T>(message: T, token: Token) -> Request<T> {
 }
 
 fn is_expired(error: &Status) -> bool {
-    // The last two follow a change of the users, and the start of authentication.
+    // etcd sends the second text after a change of the users, and the third after authentication was enabled.
     let texts = [INVALID_TOKEN, "revision of auth store is old", "user name is empty"];
     error.code() == Code::Unauthenticated || texts.iter().any(|text| error.message().contains(text))
 }
 
-/// The text of an error, with its first cause.
+/// The text of an error, with its root cause.
 pub(super) fn cause(error: &Status) -> String {
     match std::iter::successors(error.source(), |&cause| cause.source()).last() {
         Some(first) => format!("{}: {first}", error.message()),

@@ -34,7 +34,8 @@ struct Copy {
     /// The nodes that were read, with the revision of their last change; 0 if the node does not
     /// exist.
     nodes: BTreeMap<NodePath, i64>,
-    /// The counters that were read, with the same.
+    /// The counters that were read, by their parent node, with the revision of their last change; 0 if the
+    /// counter does not exist.
     counters: BTreeMap<NodePath, i64>,
 }
 
@@ -72,7 +73,7 @@ impl Connection {
             Change::Delete { path, .. } => Some(path),
             _ => None,
         });
-        // One more than this transaction can delete, with a counter for each.
+        // Reads one more key than this transaction can delete: each change may delete a node and its counter.
         let limit = i64::try_from(changes.len() * 2 + 1).unwrap_or(i64::MAX);
         let below =
             deleted.map(|path| RangeRequest { limit, ..RangeRequest::keys_below(&path.prefix()) });
@@ -139,7 +140,7 @@ impl Connection {
         let named: BTreeSet<_> = copy.nodes.keys().chain(paths).collect();
         for path in named {
             if !copy.nodes.contains_key(path) {
-                // Its name comes from the counter, so it was not read before.
+                // The name of this node comes from the counter, so the node was not read before.
                 conditions.push(Compare::changed_at(path.as_str(), 0));
             }
             match (copy.tree.known(path), tried.known(path)) {

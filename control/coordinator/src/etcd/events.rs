@@ -2,7 +2,8 @@
 //!
 //! A broken stream is opened again at the same revision, so no event is lost. If etcd has compacted
 //! that revision, the events are unknown; then the watch fires and the user reads the node again.
-//! It also fires if etcd cancels it: that read renews an expired token, or reports the error.
+//! A watch also fires if etcd cancels it: the user's next read then renews an expired token, or reports the
+//! error.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Chooses the member of etcd for a call.
 //!
-//! Calls stay with the member that has answered last. If that fails or is late, a call that may be repeated also goes to the
-//! next one. The first answer counts, so slow members still succeed.
+//! Calls stay with the member that has answered last. If that member fails or is late, a call that may be
+//! repeated also goes to the next member. The first answer counts, so slow members still succeed.
 //!
 //! Bounds: one attempt per member and call at a time. The caller limits the time.
 
@@ -16,12 +16,13 @@ use tonic::{Code, Status};
 use super::client::{INVALID_TOKEN, NO_SPACE};
 
 /// After this time without an answer, the next member is asked, too.
-const PATIENCE: Duration = Duration::from_millis(500);
+const NEXT_MEMBER_DELAY: Duration = Duration::from_millis(500);
 
 /// The pause before a member without a leader is asked again.
 const ELECTION_PAUSE: Duration = Duration::from_millis(100);
 
-/// Parts of the errors that every member would return. Others may concern one member: a learner, or one that is overloaded.
+/// Parts of the errors that every member would return. Other errors may concern only one member: a learner,
+/// or one that is overloaded.
 const FINAL_ERRORS: [&str; 13] = [
     "authentication",
     "user name is empty",
@@ -85,7 +86,7 @@ impl Members {
                     }
                 });
             }
-            match timeout(PATIENCE, attempts.join_next()).await {
+            match timeout(NEXT_MEMBER_DELAY, attempts.join_next()).await {
                 Ok(None) => return Err(failure),
                 Ok(Some(Ok((_, Err(error))))) if !is_answer(&error) => failure = error,
                 Ok(Some(Ok((index, result)))) => {

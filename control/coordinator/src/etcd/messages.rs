@@ -177,7 +177,7 @@ pub(super) struct LeaseRequest {
 pub(super) struct LeaseResponse {
     #[prost(int64, tag = "2")]
     pub(super) id: i64,
-    /// The seconds until it expires. 0: it does not exist.
+    /// The seconds until the lease expires. 0: the lease does not exist.
     #[prost(int64, tag = "3")]
     pub(super) ttl: i64,
 }

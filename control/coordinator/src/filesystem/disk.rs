@@ -16,10 +16,10 @@
 //! process completes it, unless another program has used the directory since: the other program has worked
 //! with the incomplete state, so the rest of the transaction could be wrong now.
 //!
-//! Every program writes to `data.lck` when it locks the directory. So if its text is still ours, no other
-//! program has changed a node, and the files do not have to be read again. Codis empties the file at the end of
-//! each operation, and replaces files by renaming. So we can also write our text and read the nodes without the
-//! lock: a change that we miss removes our text.
+//! Every program writes to `data.lck` when it locks the directory. So if the text in that file is still ours,
+//! no other program has changed a node, and the files do not have to be read again. Codis empties the file at
+//! the end of each operation, and replaces files by renaming. So we can also write our text and read the
+//! nodes without the lock: a change that we miss removes our text.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
@@ -52,8 +52,8 @@ struct Extras {
     format: u32,
     /// No node or sequential child has a greater number.
     numbers_max: u64,
-    /// The nodes that belong to a session, with their data. If the process crashes, the next one deletes
-    /// those that are unchanged.
+    /// The nodes that belong to a session, with their data. If the process crashes, the next process deletes
+    /// such a node unless its data has changed.
     session_data: BTreeMap<String, Data>,
     /// The data of nodes that also have children.
     parent_data: BTreeMap<String, Data>,
@@ -97,7 +97,7 @@ pub(super) enum Look {
 pub(super) struct Disk {
     root: PathBuf,
     tree: Arc<Tree>,
-    /// As in the file.
+    /// The content of the file `keyway.extras`.
     extras: Extras,
     /// The text that we have written to `data.lck`. `None`: the files may differ from the tree.
     mark: Option<String>,
@@ -180,7 +180,8 @@ impl Disk {
             return Ok(Look::Busy(text));
         }
         self.is_provisional = true;
-        // ORDER: the text before the nodes. After an error, there is no valid text.
+        // ORDER: our text is written before the nodes are read, so that a change which the read misses
+        // removes the text. `mark` stays `None` if a step fails.
         self.mark = None;
         fs::write(&path, &mark)?;
         self.read_changes()?;
@@ -198,8 +199,8 @@ impl Disk {
         Ok(())
     }
 
-    /// Reads the nodes again if another program has used the directory. `lock` is that of
-    /// [`lock_nodes`], as in all following functions.
+    /// Reads the nodes again if another program has used the directory. `lock` is the file that
+    /// [`lock_nodes`] returns. The caller also holds this lock for all following functions.
     pub(super) fn refresh(&mut self, lock: &mut File) -> io::Result<()> {
         let mut text = Vec::new();
         lock.rewind()?;
@@ -224,7 +225,8 @@ impl Disk {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mark = format!("{{\"pid\":{},\"now\":\"{now:?}\"}}", std::process::id());
         rewrite(lock, &mark)?;
-        (self.mark, self.is_provisional) = (Some(mark), false);
+        self.mark = Some(mark);
+        self.is_provisional = false;
         if is_first {
             Arc::make_mut(&mut self.tree).continue_after(self.extras.numbers_max);
             self.restore_extras()?;
@@ -232,8 +234,8 @@ impl Disk {
         Ok(())
     }
 
-    /// Completes or drops the transaction of a process that has crashed, or one that has failed. Returns
-    /// whether it is complete.
+    /// Completes or drops the transaction of a process that has crashed, or a transaction that has failed.
+    /// Returns whether a transaction was completed.
     fn complete_journal(&self, text: &str) -> io::Result<bool> {
         let Some(journal) = self.read_own::<Journal>(JOURNAL)? else {
             return Ok(false);
@@ -271,7 +273,7 @@ impl Disk {
         self.commit(&changes, SessionId::default())?.map(|_| ()).map_err(io::Error::other)
     }
 
-    /// Deletes the nodes of all other sessions.
+    /// Deletes the nodes of all sessions that are not in `sessions`.
     pub(super) fn keep_sessions(&mut self, sessions: &BTreeSet<SessionId>) -> io::Result<()> {
         let ended = self.tree.owners().into_iter().filter(|id| !sessions.contains(id));
         let changes: Vec<_> = ended.flat_map(|id| self.tree.end_of_session(id)).collect();
@@ -308,13 +310,15 @@ impl Disk {
         self.attempted = Some(Arc::clone(&tree));
         let journal = Journal { format: FORMAT, mark, nodes, extras };
         self.write(&journal)?;
-        (self.extras, self.mark) = (journal.extras, Some(journal.mark));
-        (self.tree, self.attempted) = (tree, None);
+        self.extras = journal.extras;
+        self.mark = Some(journal.mark);
+        self.tree = tree;
+        self.attempted = None;
         Ok(Ok(paths))
     }
 
     fn write(&self, journal: &Journal) -> io::Result<()> {
-        let has_extras = journal.extras != self.extras;
+        let have_extras_changed = journal.extras != self.extras;
         let has_same_type = |(path, new): (&String, &Option<Form>)| {
             let old = NodePath::new(path.clone()).ok().and_then(|path| form(&self.tree, &path));
             !matches!(
@@ -323,14 +327,14 @@ impl Disk {
                     | (Some(Form::File(_)), Some(Form::Folder))
             )
         };
-        let files = journal.nodes.len() + usize::from(has_extras);
+        let files = journal.nodes.len() + usize::from(have_extras_changed);
         // A single rename needs no journal.
         let is_atomic = files <= 1 && journal.nodes.iter().all(has_same_type);
         if !is_atomic {
             self.write_own(JOURNAL, journal)?;
         }
         write_nodes(&self.root, &journal.nodes)?;
-        if has_extras {
+        if have_extras_changed {
             self.write_own(EXTRAS, &journal.extras)?;
         }
         if !is_atomic {
@@ -380,7 +384,7 @@ impl Disk {
         for (path, form) in found {
             let known = self.tree.read(&path, SessionId::default());
             let data = match (form, &known) {
-                // The extras contain its data.
+                // The extras contain the data of a node with children.
                 (Form::Folder, Some(_)) if self.tree.has_children(&path) => continue,
                 (Form::Folder, _) => Vec::new(),
                 (Form::File(data), _) => data.bytes(),

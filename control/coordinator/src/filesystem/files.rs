@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 use crate::tree::Data;
 use crate::{DATA_BYTES_MAX, NodePath};
 
-/// New files, before they are renamed: this name and a number.
+/// The beginning of the names of new files, before they are renamed. A number follows it.
 pub(super) const TEMPORARY: &str = "temp/keyway";
 
-/// Threads that wait for the disk at the same time. With them, a transaction of 1024 nodes takes a fraction
-/// of the time.
+/// Threads that wait for the disk at the same time. With these threads, a transaction of 1024 nodes takes a
+/// fraction of the time.
 const SYNC_THREADS: usize = 8;
 
 /// A node on the disk.
@@ -29,7 +29,7 @@ pub(super) enum Form {
 #[derive(Clone, Copy)]
 enum New<'f> {
     Folder,
-    /// This file, which is renamed.
+    /// A file. This temporary file has its data, and is renamed.
     File(&'f Path),
 }
 
@@ -40,7 +40,7 @@ pub fn filesystem_file(directory: &Path, path: &NodePath) -> PathBuf {
     directory.join("data").join(path.as_str().trim_start_matches('/'))
 }
 
-/// Writes nodes. Can be repeated.
+/// Writes nodes. A repeated call has the same result, so a journal can be completed after a crash.
 pub(super) fn write_nodes(root: &Path, nodes: &BTreeMap<String, Option<Form>>) -> io::Result<()> {
     let files = write_temporary(root, nodes)?;
     let mut folders = BTreeSet::new();
@@ -57,7 +57,7 @@ pub(super) fn write_nodes(root: &Path, nodes: &BTreeMap<String, Option<Form>>) -
     }
     for folder in folders {
         match sync_folder(&filesystem_file(root, &folder)) {
-            // It was deleted in the same transaction.
+            // The folder was deleted in the same transaction.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             synced => synced?,
         }

@@ -53,8 +53,8 @@ pub(super) fn heartbeat_interval(session: Duration) -> Duration {
     session / 12
 }
 
-/// Opens a second session if the server reduces the timeout too far for the silence limit of the
-/// first, because the library cannot change that limit.
+/// Opens a session. If the server reduces the session timeout so far that the silence limit has to shrink,
+/// the session is replaced by a second one, because the library cannot change that limit.
 pub(super) async fn connect(
     addrs: &str,
     credentials: Option<&str>,
@@ -108,7 +108,8 @@ async fn open(
         Err(elapsed) => late(elapsed),
     };
     // A failed handshake says more than the error of the library.
-    let handshake_error = timeout(timeouts.connect, refusal(tls, &servers)).await.ok().flatten();
+    let handshake_error =
+        timeout(timeouts.connect, handshake_failure(tls, &servers)).await.ok().flatten();
     Err(handshake_error.unwrap_or(error))
 }
 
@@ -123,8 +124,8 @@ fn options(tls: &TlsClient) -> Result<zk::TlsOptions, ConnectError> {
     options.map_err(ConnectError::tls_settings)
 }
 
-/// Why the handshake with the first reachable server fails. The library does not report that.
-async fn refusal(tls: &TlsClient, servers: &[BackendAddr]) -> Option<ConnectError> {
+/// Why the handshake with the first reachable server fails. The library does not report the reason.
+async fn handshake_failure(tls: &TlsClient, servers: &[BackendAddr]) -> Option<ConnectError> {
     for server in servers {
         if let Ok(io) = TcpStream::connect((server.host(), server.port())).await {
             let error = tls.connect(io, server.host()).await.err()?;
