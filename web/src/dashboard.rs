@@ -4,7 +4,7 @@
 //! |-------------|-------------------------------------------------------------------------|
 //! | `access.rs` | users and their roles; `passwords.rs`                                   |
 //! | `codis.rs`  | the API of Codis 3 below `/api/topom`, for its tools and proxies        |
-//! | `stats.rs`  | its JSON                                                                |
+//! | `stats.rs`  | the statistics in the JSON of Codis                                     |
 //! | `report.rs` | the state of the product for the page and `keyway admin`                |
 //! | `orders.rs` | requests of the page and of `keyway admin`                              |
 //! | `page.rs`   | the page; `explanations.rs`                                             |
@@ -15,7 +15,8 @@
 //! | `grants.rs` | extends the leases of proxies                                           |
 //! | `liveness.rs` | which servers answer this dashboard                                   |
 //!
-//! Every dashboard of a product answers every request: one that is not the leader passes it on.
+//! Every dashboard of a product answers every request: a dashboard that is not the leader passes the request
+//! on.
 //!
 //! Bounds: those of `server.rs` and of `body.rs`; [`ORDER_TIMEOUT`] per order.
 
@@ -112,12 +113,14 @@ pub struct DashboardAdmin {
 }
 
 impl DashboardAdmin {
-    /// Whether its readers may see the names of keys. The proxies only show them to those who have their password.
+    /// Whether the readers of this dashboard may see the names of keys. The proxies only show the names to
+    /// callers that have their password.
     fn shows_keys(&self) -> bool {
         !self.users.is_empty() || self.secrets.are_proxies_open()
     }
 
-    /// The state of the product. Without contact with the coordinator, the last known one, and since when it is outdated.
+    /// The state of the product. Without contact with the coordinator, returns the last known state, and for
+    /// how long it has been outdated.
     async fn last_overview(&self) -> Result<(Box<ProductOverview>, Option<Outdated>), Refusal> {
         let role = self.dashboard.send(QueryOverview).timeout(ACTOR_TIMEOUT).await;
         if let Ok(DashboardRole::Searching(Some(error), Some(LastTerm::Own(overview, until)))) =
@@ -168,7 +171,7 @@ fn unanswered(cause: &str) -> Refusal {
     Refusal::unfinished(format!("{cause}: look at the product for its result"))
 }
 
-/// Starts the server on a bound socket. Its handle stops it.
+/// Starts the server on a bound socket. The handle of the returned server stops it.
 ///
 /// # Errors
 /// The socket cannot be used.
@@ -202,7 +205,7 @@ struct Questioners {
     passwords: Vec<Secret>,
 }
 
-/// Starts a server with only this route, for `keyway ha`.
+/// Starts a server with only the route [`LIVENESS_PATH`], for `keyway ha`.
 ///
 /// # Errors
 /// The socket cannot be used.

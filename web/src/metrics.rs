@@ -4,7 +4,7 @@
 //! |-----------------|---------------------------------------------------------|
 //! | `table.rs`      | all metrics: name, kind, labels, description            |
 //! | `exposition.rs` | the text format                                         |
-//! | `security.rs`   | those that proxies and dashboards have                  |
+//! | `security.rs`   | the metrics that both proxies and dashboards have       |
 //! | `product.rs`    | the metrics of a dashboard                              |
 //!
 //! Each request reads the current counters; no state is kept in between.
@@ -46,7 +46,8 @@ const MEMBERSHIPS: [MembershipState; 4] = [
     MembershipState::Leaving,
 ];
 
-/// Each key is a series that Prometheus keeps. So it needs so many requests per second, and this part of all requests.
+/// Each hot key becomes a series that Prometheus keeps. So a key is only reported if it has at least this
+/// many requests per second, and at least one in `HOT_KEY_DIVISOR` of all requests.
 const HOT_KEY_RATE_MIN: u32 = 10;
 const HOT_KEY_DIVISOR: u64 = 200;
 
@@ -74,7 +75,8 @@ fn render(view: &View) -> String {
     let mut text = Exposition::default();
     process(&mut text, view);
     requests(&mut text, view);
-    // Without one of the workers the counters would decrease, which looks like a restart to Prometheus.
+    // If a worker has not responded, the counters of the backends would decrease, which looks like a restart
+    // to Prometheus.
     let is_whole = view.overview.workers_silent == 0;
     connections(&mut text, if is_whole { &view.backends } else { &[] });
     slot_states(&mut text, view);

@@ -73,7 +73,8 @@ use self::history::HistoryActor;
 use crate::metrics;
 use crate::shared::{foreign_pages, page, server};
 
-/// Starts the server on a bound socket. Its handle stops it. `connections_max` can only lower the usual limit.
+/// Starts the server on a bound socket. The handle of the returned server stops it. `connections_max` can
+/// only lower the usual limit.
 ///
 /// # Errors
 /// The socket cannot be used.

@@ -3,7 +3,7 @@
 //! | file         | contents                                                  |
 //! |--------------|-----------------------------------------------------------|
 //! | `metrics.rs` | the metrics of all services, with the names of Samaritan  |
-//! | `relays.rs`  | those of the TCP services                                 |
+//! | `relays.rs`  | the metrics of the TCP services                           |
 //! | `formats.rs` | the text formats of `/stats`, of Prometheus and of StatsD |
 //!
 //! ```text
@@ -12,7 +12,7 @@
 //! GET /stats:       metrics ─────────┴─► text
 //! ```
 //!
-//! Each service also has the admin API of a proxy at its own address. As there, a password protects the
+//! Each service also has the admin API of a proxy at its own address. As in that API, a password protects the
 //! routes if one is set: `admin_read_token` for reading, `admin_auth` or `product_auth` for the shutdown.
 //!
 //! Bounds: those of `server.rs`. A report to a StatsD takes at most [`SEND_TIMEOUT`].

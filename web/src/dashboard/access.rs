@@ -10,7 +10,7 @@
 //! * health checks, and the model, which proxies read before they register;
 //! * the registration of proxies, which prove that they have the password of the product. Anyone else could take the
 //!   place of a proxy and receive its xauth;
-//! * the questions of the leading dashboard, which prove the same;
+//! * the questions of the leading dashboard, which also prove that they have that password;
 //! * the metrics, with `admin_read_token`;
 //! * with `codis_tools`, the API of Codis: its tools cannot sign in.
 
@@ -58,7 +58,8 @@ pub(super) async fn check(
     let admin = request.app_data::<web::Data<DashboardAdmin>>().cloned();
     if let Some(admin) = admin.filter(|admin| !is_open(request.request(), admin)) {
         let Some(user) = signed_in(request.request(), &admin).await else {
-            // Browsers and `keyway admin` first ask without a login. That is no attempt to sign in.
+            // Browsers and `keyway admin` first ask without a login. Such a request is not an attempt to sign
+            // in.
             if request.headers().contains_key(AUTHORIZATION) {
                 let refusal = Refusal::new("wrong user or password");
                 log_refusal(request.request(), &admin.log, "sign-in", &refusal);
@@ -88,7 +89,7 @@ pub(super) async fn check(
     next.call(request).await.map(ServiceResponse::map_into_boxed_body)
 }
 
-/// The role of the user who has signed in. `None`: nobody has.
+/// The role of the user who has signed in. `None`: nobody has signed in.
 pub(super) fn role_of(request: &HttpRequest, admin: &DashboardAdmin) -> Option<UserRole> {
     let extensions = request.extensions();
     let SignedIn(name) = extensions.get()?;
@@ -128,7 +129,8 @@ fn is_scrape(request: &HttpRequest, admin: &DashboardAdmin) -> bool {
         && guess(request, || admin.secrets.is_read_token(token)) == Some(true)
 }
 
-/// Wrong passwords are limited for each address, and answered late.
+/// The user whose name and password the request has sent. Wrong passwords are limited for each address, and
+/// answered late.
 async fn signed_in<'a>(request: &HttpRequest, admin: &'a DashboardAdmin) -> Option<&'a User> {
     let (name, password) = credentials(request)?;
     audit::note(request, |notes| notes.user.clone_from(&name));

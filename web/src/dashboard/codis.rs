@@ -1,7 +1,7 @@
 //! The API of Codis 3, below `/api/topom`: for codis-admin, codis-fe, codis-ha and the proxies.
 //!
-//! Requests without a body, as Codis' tools send them. The xauth contains only the name of the product: it
-//! protects against mistakes, not against attackers.
+//! The arguments of most requests are in the path, as Codis' tools send them. The xauth contains only the
+//! name of the product: it protects against mistakes, not against attackers.
 
 mod confirmation;
 mod statistics;
@@ -24,7 +24,7 @@ use crate::shared::body::{invalid, read};
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 
-/// The longest pause between two commands that move keys. Codis replaces greater values by it.
+/// The longest pause between two commands that move keys. Codis reduces greater values to this one.
 const PAUSE_MICROS_MAX: i64 = 1_000_000;
 
 /// All routes.
@@ -45,7 +45,7 @@ pub(super) fn routes(app: &mut ServiceConfig) {
         .route("/api/topom/{order:.*}", web::put().to(put));
 }
 
-/// `GET /topom`: everything.
+/// `GET /topom`: the version, the settings, the model and the statistics.
 async fn overview(request: HttpRequest, admin: Data<DashboardAdmin>) -> Response {
     let form = |overview: &ProductOverview| {
         reply::json(&serde_json::json!({
@@ -114,12 +114,12 @@ async fn sentinel_info(request: HttpRequest, admin: Data<DashboardAdmin>) -> Res
     sentinel(&request, &admin, false).await
 }
 
-/// `GET sentinels/info/ADDR/monitored`: the groups that it monitors.
+/// `GET sentinels/info/ADDR/monitored`: the groups that a Sentinel monitors.
 async fn sentinel_groups(request: HttpRequest, admin: Data<DashboardAdmin>) -> Response {
     sentinel(&request, &admin, true).await
 }
 
-async fn sentinel(request: &HttpRequest, admin: &DashboardAdmin, is_monitored: bool) -> Response {
+async fn sentinel(request: &HttpRequest, admin: &DashboardAdmin, wants_groups: bool) -> Response {
     if let Some(response) = pass_on(request, admin, Vec::new()).await? {
         return Ok(response);
     }
@@ -130,7 +130,7 @@ async fn sentinel(request: &HttpRequest, admin: &DashboardAdmin, is_monitored: b
         observed.ok_or_else(|| Refusal::new(format!("the product has no Sentinel {addr}")))?;
     let state =
         observed.answer.as_ref().map_err(|error| Refusal::new(format!("{addr}: {error}")))?;
-    let json = stats::of_sentinel(state, is_monitored);
+    let json = stats::of_sentinel(state, wants_groups);
     Ok(reply::json(&json.map_err(|error| Refusal::new(error.to_string()))?))
 }
 
@@ -161,7 +161,7 @@ async fn put(request: HttpRequest, admin: Data<DashboardAdmin>, body: Payload) -
             info!(admin.log, "reading the product again"; "user" => user(&request));
             let begun = admin.dashboard.send(Reload).await;
             begun.map_err(|_| Refusal::new("the dashboard is stopping"))?;
-            // Waits for it. An election may take longer.
+            // Waits for the reload. An election may take longer.
             let _ = admin.overview().await;
         }
         Request::ShutDown => {
@@ -194,11 +194,11 @@ async fn execute(request: &HttpRequest, admin: &DashboardAdmin, mut order: Order
 
 /// What a request changes.
 enum Request {
-    /// The product.
+    /// The request changes the product.
     Order(Order),
     /// Nothing: the dashboard reads the product again.
     Reload,
-    /// The process of the dashboard.
+    /// The request stops the process of the dashboard.
     ShutDown,
 }
 

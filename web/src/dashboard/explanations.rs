@@ -1,4 +1,5 @@
-//! `/page/problems.html`: what each kind of problem means. It is part of the program, because a site may have no manual.
+//! `/page/problems.html`: what each kind of problem means. The page is part of the program, because a site
+//! may have no manual.
 
 use std::fmt::Write as _;
 use std::sync::LazyLock;

@@ -14,7 +14,7 @@ use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 use crate::shared::security::{guess, header};
 
-/// The dashboard keeps tokens in memory. Those of proxies have 32 bytes.
+/// The dashboard keeps tokens in memory. The tokens of proxies have 32 bytes.
 const TOKEN_BYTES_MAX: usize = 256;
 
 /// `PUT`: extends the lease.

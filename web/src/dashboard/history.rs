@@ -4,8 +4,8 @@
 //! |---------------|-------------|-------------------------------------------------------|
 //! | `QuerySeries` | HTTP server | returns the series of the product and of some groups  |
 //!
-//! The points are computed from the answers that the leader has anyway: no server or proxy gets another request. They
-//! are only in its memory, so a new leader starts without any.
+//! The points are computed from the answers that the leader has anyway: no server or proxy gets another
+//! request. The points are only in the leader's memory, so a new leader starts without any.
 //!
 //! Supervision: started by `program/src/dashboard.rs`, runs until the process ends.
 //!
@@ -30,7 +30,7 @@ use crate::proxy::history::PERIOD;
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 
-/// The maximum number of groups in a request. The page asks for those on the screen.
+/// The maximum number of groups in a request. The page asks for the groups on the screen.
 const GROUPS_MAX: usize = 50;
 
 /// Returns the series of the product and of these groups.
@@ -111,7 +111,7 @@ fn primary(group: &Group, overview: &ProductOverview) -> Option<PrimaryReading> 
 /// Which groups are wanted.
 #[derive(Deserialize)]
 pub(super) struct Selection {
-    /// Their numbers, separated by commas.
+    /// The numbers of the groups, separated by commas.
     #[serde(default)]
     groups: String,
 }

@@ -28,11 +28,11 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// Marks a request that was passed on.
 const PASSED_ON: &str = "Keyway-Passed-On";
 
-/// The maximum length of a name in this header.
+/// The maximum length of a name in the header [`PASSED_ON`].
 const PASSED_ON_NAME_MAX: usize = 64;
 
-/// The response of the leader, if another dashboard leads. `None`: this one has to respond. Without contact with the
-/// coordinator, the last leader still knows the last state.
+/// The response of the leader, if another dashboard leads. `None`: this dashboard has to respond. Without
+/// contact with the coordinator, the last leader still knows the last state.
 pub(super) async fn pass_on(
     request: &HttpRequest,
     admin: &DashboardAdmin,

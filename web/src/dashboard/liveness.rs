@@ -1,4 +1,4 @@
-//! `GET /api/keyway/liveness`: which servers answer this dashboard. The leader asks all others.
+//! `GET /api/keyway/liveness`: which servers answer this dashboard. The leader asks all other dashboards.
 
 use actix_web::HttpRequest;
 use actix_web::http::header::HeaderName;

@@ -1,4 +1,5 @@
-//! `GET /api/keyway/memory`: the last measurement of what fills the memory, or `null`. Reading it starts none.
+//! `GET /api/keyway/memory`: the last measurement of what fills the memory, or `null`. This request does not
+//! start a measurement.
 
 use actix_web::HttpRequest;
 use actix_web::web::{Data, Query};
@@ -14,7 +15,7 @@ use crate::proxy::key_names::replaced;
 use crate::shared::reply;
 use crate::shared::reply::Response;
 
-/// Whose sums are wanted.
+/// The group whose sums are wanted. Without one, the sums are those of all groups.
 #[derive(Deserialize)]
 pub(super) struct Selection {
     group: Option<u16>,

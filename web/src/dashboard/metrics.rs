@@ -1,7 +1,7 @@
 //! `GET /metrics`: the state of the product for Prometheus.
 //!
-//! Only the leader has it. Requests are not passed on to the leader: Prometheus reads all dashboards, and would count
-//! the product several times.
+//! Only the leader reports that state. Requests are not passed on to the leader: Prometheus reads all
+//! dashboards, and would count the product several times.
 
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;

@@ -1,7 +1,7 @@
 //! Checks the passwords of the users of a dashboard, which may be Argon2 hashes.
 //!
-//! Bounds: one hash is computed at a time, on another thread. A correct password is only computed once, because browsers send it
-//! with every request.
+//! Bounds: one hash is computed at a time, on another thread. The hash of a correct password is only computed
+//! once, because browsers send the password with every request.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ pub fn hash_password(password: &str) -> Result<String, String> {
 /// Checks that all hashes are complete.
 ///
 /// # Errors
-/// That of the first user whose hash is not.
+/// A hash is damaged. The text names the first such user.
 pub fn check_hashes(users: &[User]) -> Result<(), String> {
     let is_valid = |user: &User| {
         PasswordHash::new(user.password.expose()).is_ok_and(|parsed| parsed.hash.is_some())

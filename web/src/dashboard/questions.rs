@@ -1,6 +1,6 @@
 //! The questions of the page and of `keyway admin` that only the leader answers: keys, load and safety.
 //!
-//! Bounds: [`ANSWER_TIMEOUT`] for each one.
+//! Bounds: [`ANSWER_TIMEOUT`] for each question.
 
 use std::time::Duration;
 

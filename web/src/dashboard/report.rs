@@ -43,10 +43,10 @@ pub(super) async fn page(request: HttpRequest, admin: Data<DashboardAdmin>) -> R
             ..ProblemReport::default()
         };
         // Each remedy needs the coordinator.
-        let others = report.details.iter().map(|one| ProblemReport {
+        let others = report.details.iter().map(|problem| ProblemReport {
             remedy: None,
             choices: Vec::new(),
-            ..one.clone()
+            ..problem.clone()
         });
         let all = std::iter::once(outdated).chain(others).collect();
         set_problems(&mut report, all);
@@ -57,7 +57,7 @@ pub(super) async fn page(request: HttpRequest, admin: Data<DashboardAdmin>) -> R
 /// Which events are wanted.
 #[derive(Deserialize)]
 pub(super) struct Selection {
-    /// The maximum number.
+    /// The maximum number of events.
     limit: Option<usize>,
     /// Only the changes of this user.
     user: Option<String>,
@@ -100,11 +100,11 @@ pub(super) fn report(
         }),
         is_draining: overview.draining.contains(&group.id),
         is_promoting: group.promoting.state != PromotingState::Nothing,
-        servers: group.servers.iter().map(|one| server(one, group, overview)).collect(),
+        servers: group.servers.iter().map(|member| server(member, group, overview)).collect(),
     };
     let migrations = overview.migrations.iter().map(migration);
-    let copies = || overview.migrations.iter().filter(|one| one.copy.is_some());
-    let is_copied = |slot: &Slot| copies().any(|one| one.slots.binary_search(&slot.id).is_ok());
+    let copies = || overview.migrations.iter().filter(|batch| batch.copy.is_some());
+    let is_copied = |slot: &Slot| copies().any(|batch| batch.slots.binary_search(&slot.id).is_ok());
     let mut report = ProductReport {
         product_name: product_name.to_owned(),
         leader: leader.to_owned(),
@@ -125,9 +125,14 @@ pub(super) fn report(
         in_sync: product.groups().flat_map(|group| in_sync(group, overview)).cloned().collect(),
         groups: product.groups().map(group).collect(),
         offline: slots(&|slot| slot.group_id == 0),
-        proxies: product.proxies().into_iter().map(|one| proxy(one, overview)).collect(),
+        proxies: product.proxies().into_iter().map(|model| proxy(model, overview)).collect(),
         client_addr: String::new(),
-        sentinels: product.sentinels().servers.iter().map(|one| sentinel(one, overview)).collect(),
+        sentinels: product
+            .sentinels()
+            .servers
+            .iter()
+            .map(|addr| sentinel(addr, overview))
+            .collect(),
         placement: product.placement().clone(),
         presets: routing::placement::PRESETS
             .iter()
@@ -183,9 +188,9 @@ fn with_commands(problem: &ProblemReport) -> String {
 
 /// Sets the problems and the warnings, and their texts.
 fn set_problems(report: &mut ProductReport, mut all: Vec<ProblemReport>) {
-    all.sort_by_key(|one| one.is_warning);
-    report.problems = all.iter().filter(|one| !one.is_warning).map(with_commands).collect();
-    report.warnings = all.iter().filter(|one| one.is_warning).map(with_commands).collect();
+    all.sort_by_key(|problem| problem.is_warning);
+    report.problems = all.iter().filter(|problem| !problem.is_warning).map(with_commands).collect();
+    report.warnings = all.iter().filter(|problem| problem.is_warning).map(with_commands).collect();
     report.details = all;
     // An outdated report does not show which machines answer now.
     report.incidents =
@@ -197,8 +202,8 @@ fn sentinel(addr: &str, overview: &ProductOverview) -> SentinelReport {
     let (groups, down, error) = match observed {
         Some(Ok(state)) => {
             let groups = state.monitored.values();
-            let is_down = |one: &&MonitoredGroup| {
-                one.primary.get("flags").is_some_and(|flags| flags.contains("s_down"))
+            let is_down = |group: &&MonitoredGroup| {
+                group.primary.get("flags").is_some_and(|flags| flags.contains("s_down"))
             };
             (groups.len(), groups.filter(is_down).count(), None)
         }
@@ -269,7 +274,8 @@ fn server(server: &GroupServer, group: &Group, overview: &ProductOverview) -> Se
     }
 }
 
-/// A member that has restarted stays in its set until the primary answers.
+/// The in-sync replicas of a group. A replica that has restarted is left out, although it stays in the
+/// in-sync set until the primary answers.
 fn in_sync<'g>(
     group: &'g Group,
     overview: &'g ProductOverview,

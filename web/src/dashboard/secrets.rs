@@ -1,4 +1,5 @@
-//! The secrets by which a dashboard recognizes other processes and Prometheus. While one changes, two values are valid.
+//! The secrets by which a dashboard recognizes other processes and Prometheus. While a secret changes, two
+//! values are valid.
 
 use config::{ADMIN_USER, DashboardConfig, Secret, User};
 
@@ -7,12 +8,13 @@ use config::{ADMIN_USER, DashboardConfig, Secret, User};
 pub struct AcceptedSecrets {
     /// The password for the admin APIs of the proxies. It is one empty value if the product has no password.
     proxy_passwords: Vec<Secret>,
-    /// `product_auth`. A proxy that has it uses it for its proofs, also if it has `admin_auth`.
+    /// `product_auth`. A proxy with this setting computes its proofs from it, even if the proxy also has
+    /// `admin_auth`.
     product_passwords: Vec<Secret>,
     read_tokens: Vec<Secret>,
 }
 
-/// A second value only counts beside a first one.
+/// The valid values of a secret. The second value only counts if the first one is set.
 fn values(first: &Secret, second: &Secret) -> Vec<Secret> {
     [first, second].into_iter().take_while(|secret| !secret.is_empty()).cloned().collect()
 }
@@ -43,7 +45,7 @@ impl AcceptedSecrets {
         self.product_passwords.first().or(self.proxy_passwords.first()).map_or("", Secret::expose)
     }
 
-    /// Other dashboards compute their proofs from one of these.
+    /// The passwords of the proxies. Other dashboards compute their proofs from one of them.
     pub(super) fn proxy_passwords(&self) -> &[Secret] {
         &self.proxy_passwords
     }
@@ -54,7 +56,7 @@ impl AcceptedSecrets {
         passwords.any(|password| proof(password).matches(given.as_bytes()))
     }
 
-    /// Whether this is the second password of the user `admin`, whose first one is that of the proxies.
+    /// Whether this is the second password of the user `admin`, whose first password is that of the proxies.
     pub(super) fn is_second_login(&self, user: &User, password: &str) -> bool {
         let [first, second] = &self.proxy_passwords[..] else { return false };
         user.name == ADMIN_USER && user.password == *first && second.matches(password.as_bytes())

@@ -134,21 +134,23 @@ fn interval_micros(keys_per_second: u64) -> u64 {
     (KEYS_PER_COMMAND * MICROS_PER_SECOND).checked_div(keys_per_second).unwrap_or(0)
 }
 
-/// The last answers of the servers. `codis-ha` shuts down every server that does not follow the primary of its group. So
-/// one whose role this dashboard is changing appears as its replica, with a link that is down.
+/// The last answers of the servers. `codis-ha` shuts down every server that does not follow the primary of
+/// its group. So a server whose role this dashboard is changing appears as a replica of that primary, with a
+/// link that is down.
 fn server_answers(overview: &ProductOverview) -> BTreeMap<&str, Answer<'_, ServerInfo>> {
     let mut answers = answers(&overview.observations.servers);
     for group in overview.product.groups() {
         let Some((primary, replicas)) = group.servers.split_first() else { continue };
-        let silent = overview.silent_primaries.iter().find(|one| one.group == group.id);
-        let best = silent.and_then(|one| one.replica.as_ref());
+        let silent = overview.silent_primaries.iter().find(|report| report.group == group.id);
+        let best = silent.and_then(|report| report.replica.as_ref());
         for replica in replicas {
             let answer = answers.get_mut(replica.addr.as_str());
-            let Some(info) = answer.and_then(|one| one.stats.as_mut()) else { continue };
+            let Some(info) = answer.and_then(|answer| answer.stats.as_mut()) else { continue };
             if is_changing(overview, group, replica) || is_parked(info) {
                 show_as_replica(info.to_mut(), &primary.addr);
             }
-            // `codis-ha` promotes the replica with the shortest downtime, and one with older data would be refused.
+            // `codis-ha` promotes the replica with the shortest downtime, and the promotion of a replica with
+            // older data would be refused.
             if best.is_some_and(|best| *best != replica.addr) && info.contains_key(DOWN_SECONDS) {
                 info.to_mut().insert(DOWN_SECONDS.to_owned(), "-1".to_owned());
             }
@@ -164,6 +166,7 @@ fn is_changing(overview: &ProductOverview, group: &Group, server: &GroupServer) 
         || (overview.failover != FailoverMode::Off && overview.wrong_roles.contains(&server.addr))
 }
 
+/// Whether a replica is parked: it follows port 0 instead of a primary.
 fn is_parked(info: &ServerInfo) -> bool {
     info.get("master_port").is_some_and(|port| port == "0")
 }
@@ -172,7 +175,8 @@ fn show_as_replica(info: &mut ServerInfo, primary: &str) {
     if info.get("master_addr").is_some_and(|addr| addr == primary) {
         return;
     }
-    // `codis-ha` only promotes a replica with a downtime, and only a parked one has the data of its primary.
+    // `codis-ha` only promotes a replica with a downtime, and only a parked replica has the data of its
+    // primary.
     let down = info.remove(DOWN_SECONDS).and_then(|seconds| seconds.parse::<i64>().ok());
     if let Some(down) = down
         && is_parked(info)
@@ -191,7 +195,7 @@ fn show_as_replica(info: &mut ServerInfo, primary: &str) {
 }
 
 fn answers<T: Clone>(observed: &BTreeMap<String, Observed<T>>) -> BTreeMap<&str, Answer<'_, T>> {
-    observed.iter().map(|(name, one)| (name.as_str(), answer(one, |all| all))).collect()
+    observed.iter().map(|(name, last)| (name.as_str(), answer(last, |all| all))).collect()
 }
 
 /// The last answer, or the part of it that the statistics contain.
@@ -235,8 +239,8 @@ fn sentinel_primaries(overview: &ProductOverview) -> BTreeMap<String, String> {
 }
 
 /// What one Sentinel monitors, or its INFO.
-pub(super) fn of_sentinel(state: &SentinelState, is_monitored: bool) -> serde_json::Result<Value> {
-    if is_monitored {
+pub(super) fn of_sentinel(state: &SentinelState, wants_groups: bool) -> serde_json::Result<Value> {
+    if wants_groups {
         serde_json::to_value(monitored(state))
     } else {
         serde_json::to_value(&state.info)

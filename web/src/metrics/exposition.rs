@@ -93,7 +93,8 @@ pub(crate) fn write_sample(
     }
 }
 
-/// Each bound has the highest latency of its bucket in microseconds, and its label.
+/// Writes the buckets, the sum and the count of a histogram. Each bound has the highest latency of its bucket
+/// in microseconds, and its label.
 pub(crate) fn write_histogram(
     text: &mut String,
     name: &str,

@@ -131,10 +131,14 @@ pub(crate) fn render(
 
 fn findings(text: &mut Exposition, product: &ProductReport) {
     let mut counts = BTreeMap::<_, usize>::new();
-    for one in &product.details {
-        let level = if one.is_warning { "warning" } else { "problem" };
+    for finding in &product.details {
+        let level = if finding.is_warning { "warning" } else { "problem" };
         *counts
-            .entry((&one.kind, level, one.group.map(|id| id.to_string()).unwrap_or_default()))
+            .entry((
+                &finding.kind,
+                level,
+                finding.group.map(|id| id.to_string()).unwrap_or_default(),
+            ))
             .or_default() += 1;
     }
     let mut family = text.family(&KINDS);
@@ -152,7 +156,7 @@ fn groups(text: &mut Exposition, product: &ProductReport) {
     let mut states = text.family(&SLOTS);
     let count = |lens: &mut dyn Iterator<Item = usize>| lens.sum::<usize>();
     let assigned = count(&mut product.groups.iter().map(|group| group.slots.len()));
-    let migrating = count(&mut product.migrations.iter().map(|one| one.slots.len()));
+    let migrating = count(&mut product.migrations.iter().map(|migration| migration.slots.len()));
     states.sample(&["assigned"], assigned);
     states.sample(&["offline"], product.offline.len());
     states.sample(&["migrating"], migrating);
@@ -224,7 +228,7 @@ fn failovers(text: &mut Exposition, product: &ProductReport) {
     for silent in &product.silent_primaries {
         dead.sample(&[&silent.group.to_string(), &silent.addr], u8::from(silent.is_dead));
     }
-    // The newest one first.
+    // The report has the newest failover first, so each group keeps its newest one.
     let mut last: BTreeMap<u16, &FailoverReport> = BTreeMap::new();
     for failover in &product.failovers {
         last.entry(failover.group).or_insert(failover);

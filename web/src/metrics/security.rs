@@ -18,7 +18,7 @@ metrics! {
         "Lines that could not be written to the audit log.";
 }
 
-/// The current values.
+/// The current state of the watched files and of the audit log.
 #[derive(Default)]
 pub(crate) struct SecurityView {
     pub(crate) files: Vec<FileStatus>,

@@ -16,11 +16,11 @@ use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 use crate::shared::security::check_xauth;
 
-/// The last result, and when its measurement has ended. It is locked during a measurement.
+/// The last result, and when its measurement has ended. The mutex is locked during a measurement.
 #[derive(Default)]
 pub(crate) struct LastMeasurement(Mutex<Option<(ClientsReport, Instant)>>);
 
-/// Handles the request.
+/// Serves `GET /api/proxy/clients/{xauth}`: waits for a measurement, and returns its result.
 pub(crate) async fn page(
     request: HttpRequest,
     admin: web::Data<Admin>,

@@ -1,4 +1,4 @@
-//! PUT routes. They require the xauth and are logged. A request is executed completely before its
+//! PUT routes. These routes require the xauth and are logged. A request is executed completely before its
 //! response, refused without any effect, or marked as unfinished.
 //!
 //! Codis' programs send requests without a body with a content length of 0 and no content type.
@@ -58,7 +58,7 @@ pub(crate) async fn force_gc(request: HttpRequest, admin: AdminData) -> Response
     Ok(reply::ok())
 }
 
-/// `PUT drain`: clients find other proxies from now on. This one serves those that it has.
+/// `PUT drain`: clients find other proxies from now on. This proxy keeps serving the clients that it has.
 pub(crate) async fn drain(request: HttpRequest, admin: AdminData) -> Response {
     accept(&request, &admin, "drain")?;
     admin.shared.lifecycle.drain();
@@ -110,7 +110,7 @@ pub(crate) async fn fill_slots(
     if fill.cut_off_after.is_some() {
         admin.shared.primary_losses.note();
     }
-    // The slots must not be used with other rules, so they are only sent afterwards.
+    // The new slots must not be used with other placement rules, so the rules are set first.
     let rules = announcement.as_ref().and_then(|announcement| announcement.placement.as_ref());
     if placement::follow(rules, Some(&fill), &admin).await?
         && let Some(number) = request.headers().get(UPDATE_HEADER)
@@ -119,7 +119,8 @@ pub(crate) async fn fill_slots(
     }
     let in_sync = &admin.shared.in_sync;
     let has_new_sets = announcement.is_some() && in_sync.set(&sets).map_err(refused)?;
-    // INVARIANT I-7: the old process of a hot restart uses the new sets, too, or else the actor ends it.
+    // INVARIANT I-7: the old process of a hot restart also uses the new in-sync sets, or else the actor ends
+    // that process.
     let are_sets_shared = async || !has_new_sets || in_sync.update_predecessor().await;
     if fill.changes.is_empty() && are_sets_shared().await {
         if has_new_sets {
@@ -138,7 +139,7 @@ pub(crate) async fn fill_slots(
             admin.topology.send(fill).timeout(FILL_TIMEOUT).await
         }
     };
-    // It may need them before it can end.
+    // The sets are shared during the update, because the old process may need them before it can end.
     let (filled, _) = tokio::join!(filled, are_sets_shared());
     let filled = filled.map_err(|_| {
         Refusal::unfinished(

@@ -133,7 +133,7 @@ pub(crate) fn check_source_of_slots(admin: &Admin) -> Result<(), Refusal> {
     Err(Refusal::new(text))
 }
 
-/// The reason why a registered proxy cannot serve clients; `None` if it can.
+/// The reason why a registered proxy cannot serve clients; `None` if it can serve them.
 pub(crate) fn why_not_serving(
     report: &CoordinatorReport,
     has_served: bool,

@@ -30,7 +30,7 @@ pub(crate) struct Parameters {
 }
 
 impl Parameters {
-    /// `None`: the window is invalid.
+    /// The requested number of keys and the window, or their defaults. `None`: the window is invalid.
     pub(crate) fn count_and_window(&self) -> Option<(usize, Window)> {
         let seconds = self.window.unwrap_or(Window::default().seconds());
         let window = Window::ALL.into_iter().find(|window| window.seconds() == seconds)?;
@@ -43,7 +43,7 @@ pub(crate) fn invalid_window() -> HttpResponse {
     HttpResponse::build(StatusCode::BAD_REQUEST).body("`window` must be 10, 60 or 300 seconds\n")
 }
 
-/// Handles the request.
+/// Serves `/keyway/hotkeys`.
 pub(crate) async fn page(
     request: HttpRequest,
     parameters: web::Query<Parameters>,
@@ -84,7 +84,7 @@ pub(crate) fn lines(keys: &[HotKeyRate], table: &SlotTable, config: &Config) -> 
     keys.iter().map(line).collect()
 }
 
-/// A key as text. Different keys have different texts, because only those with escapes contain a backslash.
+/// A key as text. Different keys have different texts, because only texts with escapes contain a backslash.
 pub(crate) fn text(key: &[u8]) -> String {
     match str::from_utf8(key) {
         Ok(text) if !text.contains(|c: char| c.is_control() || is_invisible(c) || c == '\\') => {

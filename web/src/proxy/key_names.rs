@@ -1,4 +1,5 @@
-//! The names of keys in metrics and pages, by the setting `key_names`. They may contain secrets, such as tokens.
+//! The names of keys in metrics and pages, by the setting `key_names`. The names may contain secrets, such as
+//! tokens.
 
 use std::hash::{BuildHasher as _, RandomState};
 
@@ -9,8 +10,8 @@ use sha2::{Digest as _, Sha256};
 /// What replaces a name with `hide`.
 pub(crate) const HIDDEN: &str = "(hidden)";
 
-/// Hashes the names for anonymous readers. Its key is random: with one that is derived from a password, anyone who knows a
-/// hot key could test guessed passwords.
+/// Hashes the names for anonymous readers. The key of the hash is random: if it were derived from a password,
+/// anyone who knows a hot key could test guessed passwords.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KeyAliases(RandomState);
 
@@ -45,7 +46,7 @@ pub(crate) fn replaced(names: KeyNames, password: &str, key: &[u8]) -> Option<St
     }
 }
 
-/// Removes the keys from a report. Errors and warnings may name some.
+/// Removes the keys from a report. Errors and warnings are replaced as well, because they may name keys.
 pub(crate) fn protect_moves(config: &Config, mut report: MoverReport) -> MoverReport {
     if config.key_names == KeyNames::Show {
         return report;

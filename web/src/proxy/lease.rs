@@ -2,7 +2,7 @@
 //!
 //! The dashboard repeats the order for a lease, so the task of the lease logs its changes.
 //!
-//! Bounds: [`LEASE_TIMEOUT`] until the proxy has it.
+//! Bounds: [`LEASE_TIMEOUT`] until the proxy has the lease.
 
 use std::time::Duration;
 
@@ -21,11 +21,12 @@ use crate::shared::security::log_command;
 /// How long the response waits for the lease.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Handles the request.
+/// Serves `PUT /api/proxy/lease/{xauth}`: holds the lease that the body describes, or gives the lease up if
+/// the body is `null`.
 pub(crate) async fn change(request: HttpRequest, admin: Data<Admin>, body: Payload) -> Response {
     accept_repeated(&request, &admin, "lease")?;
     let body = read(&request, body).await?;
-    // The audit log must not get its proofs.
+    // Not `read_json`: the form contains proofs, which must not reach the audit log.
     let form: Option<LeaseForm> =
         serde_json::from_slice(&body).map_err(|error| invalid("body", &error))?;
     let Some(form) = form else {

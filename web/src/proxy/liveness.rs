@@ -1,5 +1,5 @@
-//! `GET /api/proxy/liveness/{xauth}`: which servers answer this proxy. The leading dashboard asks when one does not
-//! answer itself.
+//! `GET /api/proxy/liveness/{xauth}`: which servers answer this proxy. The leading dashboard asks when it
+//! gets no answer from a server itself.
 
 use actix_web::HttpRequest;
 use actix_web::web::{Data, Query};
@@ -11,7 +11,7 @@ use crate::shared::reply;
 use crate::shared::reply::Response;
 use crate::shared::security::check_xauth;
 
-/// Handles the request.
+/// Serves `GET /api/proxy/liveness/{xauth}`.
 pub(crate) async fn page(
     request: HttpRequest,
     admin: Data<Admin>,

@@ -46,7 +46,7 @@ pub(crate) async fn change(request: HttpRequest, admin: AdminData, body: Payload
     }
     let mover = mover(&admin)?;
     let id = lock.id.clone();
-    // The lease of a new lock starts before the slots are locked. It ends the lock if the owner
+    // The lease of a new lock starts before the slots are locked. The lease ends the lock if the owner
     // disappears now.
     let prepared = mover.send(PrepareLock { order, lock }).timeout(ACTOR_TIMEOUT).await;
     prepared.map_err(no_result)?.map_err(|error| Refusal::new(error.to_string()))?;
@@ -73,10 +73,10 @@ pub(crate) async fn renew(request: HttpRequest, admin: AdminData) -> Response {
 fn checked(order: LockOrder, lock: &LockForm, key_space: KeySpace) -> Result<LockChange, Refusal> {
     let migrating = slots::assignments(&lock.slots, key_space);
     let migrating = migrating.map_err(|error| Refusal::new(error.to_string()))?;
-    let is_named = (1..=ID_BYTES_MAX).contains(&lock.id.len());
-    let is_shared = lock.participants.len() <= PROXIES_MAX;
-    if migrating.is_empty() || !is_named || !is_shared || lock.own_index >= lock.participants.len()
-    {
+    let has_valid_id = (1..=ID_BYTES_MAX).contains(&lock.id.len());
+    let has_valid_participants =
+        lock.participants.len() <= PROXIES_MAX && lock.own_index < lock.participants.len();
+    if migrating.is_empty() || !has_valid_id || !has_valid_participants {
         return Err(Refusal::new(
             "body: the lock has no slots, an invalid id or invalid participants",
         ));

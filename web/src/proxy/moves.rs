@@ -52,7 +52,7 @@ struct AdoptForm {
     proxies: Vec<String>,
 }
 
-/// `POST slots/adopt`: continues the moves of lost proxies. Each becomes a new move.
+/// `POST slots/adopt`: continues the moves of lost proxies. Each adopted move becomes a new move.
 pub(crate) async fn adopt(request: HttpRequest, admin: AdminData, body: Payload) -> Response {
     accept_for_slots(&request, &admin, "slots/adopt")?;
     check_own_slots(&admin)?;
@@ -127,7 +127,8 @@ pub(crate) fn mover(admin: &Admin) -> Result<&actix::Addr<MoverActor>, Refusal> 
     admin.mover.as_ref().ok_or_else(|| refused(MoverError::NoStateDir))
 }
 
-/// A dashboard would undo the move within seconds, and leave its keys behind.
+/// Refuses a change of the slots if a dashboard assigns them. The dashboard would undo a move within seconds,
+/// and leave the moved keys behind.
 pub(crate) fn check_own_slots(admin: &Admin) -> Result<(), Refusal> {
     let text = "a dashboard assigns the slots of this proxy: move them with that dashboard";
     admin.registration.joined().map_or(Ok(()), |_| Err(Refusal::new(text)))

@@ -1,7 +1,8 @@
 //! Makes a proxy unready while it cannot confirm durable writes, but another one can.
 //!
-//! It asks `/readyz` of the others, because a failed link may also separate it from the leader. If no proxy can confirm all writes,
-//! all stay ready, so that clients can still use the other groups.
+//! The proxy asks `/readyz` of the other proxies directly, because a failed link may also separate it from
+//! the leader. If no proxy can confirm all writes, all stay ready, so that clients can still use the other
+//! groups.
 //!
 //! Bounds: one question per peer and [`PERIOD`], and only while some group is unconfirmed.
 
@@ -19,7 +20,8 @@ use crate::proxy::admin::Admin;
 const PERIOD: Duration = Duration::from_secs(1);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Proxies notice the failure and the return of a server some seconds apart.
+/// The rounds in a row after which a proxy counts as cut off. Proxies notice the failure and the return of a
+/// server some seconds apart.
 const ROUNDS_MIN: u32 = 4;
 
 /// The part of `/readyz` that only proxies with durable writes have.
@@ -28,18 +30,18 @@ struct PeerReadiness {
     groups_unconfirmed: usize,
 }
 
-/// Compares until it is aborted.
+/// Compares this proxy with its peers, until the task is aborted.
 pub async fn compare_with_peers(admin: Admin) {
     let in_sync = &admin.shared.in_sync;
     in_sync.until_on().await;
     let http = HttpClient::new(ANSWER_TIMEOUT);
     let mut rounds = 0;
     loop {
-        let is_alone = in_sync.unconfirmed_groups() > Some(0)
+        let is_worse_than_peer = in_sync.unconfirmed_groups() > Some(0)
             && can_any_confirm(&http, in_sync.form().peers).await;
-        rounds = if is_alone { ROUNDS_MIN.min(rounds + 1) } else { 0 };
+        rounds = if is_worse_than_peer { ROUNDS_MIN.min(rounds + 1) } else { 0 };
         if admin.registration.set_cut_off(rounds == ROUNDS_MIN) {
-            if is_alone {
+            if is_worse_than_peer {
                 warn!(
                     admin.log,
                     "the proxy is not ready: it cannot confirm writes that another proxy can"

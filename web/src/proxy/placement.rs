@@ -50,7 +50,7 @@ fn separated_links<'u>(admin: &Admin, usage: &'u KeyUsage) -> Vec<&'u KeyLink> {
     usage.links.iter().filter(|link| link.is_apart(&placement)).collect()
 }
 
-/// `PUT placement`: a step of the change that a proxy runs. It does not look at the keys.
+/// `PUT placement`: a step of the change that a proxy runs. This step does not look at the keys.
 pub(crate) async fn set(request: HttpRequest, admin: AdminData, body: Payload) -> Response {
     let rules = accepted(&request, &admin, body, "placement").await?;
     let set = admin
@@ -69,7 +69,7 @@ pub(crate) async fn change(request: HttpRequest, admin: AdminData, body: Payload
     Ok(reply::json(&changed.map_err(|_| Refusal::unfinished(TOO_SLOW))?.map_err(refused)?))
 }
 
-/// `POST placement/plan`: what such a change would do.
+/// `POST placement/plan`: what a change of the rules would do.
 pub(crate) async fn plan(request: HttpRequest, admin: AdminData, body: Payload) -> Response {
     let form: PlacementRequest = accepted(&request, &admin, body, "placement/plan").await?;
     check_fleet_proof(&request, &admin, &form.proxies)?;
@@ -130,7 +130,8 @@ pub(crate) fn check_sender(request: &HttpRequest, admin: &Admin) -> Result<(), R
     ))
 }
 
-/// Sets the rules of a dashboard, in the order of its updates. Returns whether it had to wait for that.
+/// Sets the rules of a dashboard, in the order of its updates. Returns whether the call had to wait for the
+/// topology actor.
 pub(crate) async fn follow(
     rules: Option<&RuleSet>,
     next_fill: Option<&FillSlots>,

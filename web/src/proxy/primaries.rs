@@ -25,7 +25,7 @@ use crate::shared::security::log_command;
 const VALID_MAX: Duration = Duration::from_secs(3600);
 const HOLD_MS_MAX: u64 = 30_000;
 
-/// Handles the request.
+/// Serves `PUT /api/proxy/primaries/{xauth}`.
 pub(crate) async fn expect(request: HttpRequest, admin: Data<Admin>, body: Payload) -> Response {
     accept_repeated(&request, &admin, "primaries")?;
     let form: PrimariesForm = read_json(&request, body).await?;

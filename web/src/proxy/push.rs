@@ -50,7 +50,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The upper limit for the timeout of a report.
 const SEND_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 
-/// The loops of all targets. They end when this is dropped.
+/// The loops of all targets. The loops end when this value is dropped.
 pub struct Reports(Vec<JoinHandle<()>>);
 
 impl Reports {
@@ -83,7 +83,7 @@ enum PushError {
     Stats(Refusal),
     Json(serde_json::Error),
     Http(HttpError),
-    /// The receiver of the JSON document has responded with another status than 200.
+    /// The receiver of the JSON document has responded with a status other than 200.
     Status(u16),
     Influx(influx::WriteRefused),
     Statsd(std::io::Error),

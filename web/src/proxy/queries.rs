@@ -59,7 +59,7 @@ struct Readiness {
     /// With durable writes: the groups whose writes this proxy cannot confirm.
     #[serde(skip_serializing_if = "Option::is_none")]
     groups_unconfirmed: Option<usize>,
-    /// Another proxy can confirm all writes.
+    /// This proxy cannot confirm all writes, but another proxy can.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     cut_off: bool,
     slots_offline: usize,

@@ -11,7 +11,7 @@ use crate::shared::reply;
 use crate::shared::reply::Response;
 use crate::shared::security::{may_see_keys, unauthorized};
 
-/// Handles the request.
+/// Serves `/keyway/readiness`.
 pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Response {
     if !may_see_keys(&request, &admin) {
         return Ok(unauthorized());
@@ -39,7 +39,7 @@ pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Respo
 pub(crate) async fn commands(admin: &Admin) -> Vec<UnreadyCommand> {
     let mut commands: Vec<_> = admin.workers.readiness().await.into_iter().map(unready).collect();
     if admin.shared.settings.config.key_names != KeyNames::Show {
-        commands.iter_mut().for_each(|one| one.example = Default::default());
+        commands.iter_mut().for_each(|command| command.example = Default::default());
     }
     commands
 }

@@ -30,13 +30,13 @@ use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 use crate::shared::security::check_xauth;
 
-/// A dashboard queries its proxies every second. After this time, it may have lost this one.
+/// A dashboard queries its proxies every second. After this time, the dashboard may have lost this proxy.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
 
-/// Saves that the proxy has joined a dashboard. It may block.
+/// Saves that the proxy has joined a dashboard. The call may block.
 pub type SaveJoined = Arc<dyn Fn(&Joined) -> io::Result<()> + Send + Sync>;
 
-/// Says why the slots are not saved. It does not block.
+/// Says why the slots are not saved. The call does not block.
 pub type DiskProblem = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 
 /// How a proxy was started.
@@ -70,7 +70,7 @@ struct State {
     /// The proxy stops, and no process replaces it.
     is_leaving: bool,
     former_processes: Vec<String>,
-    /// See `peers.rs`.
+    /// This proxy cannot confirm writes that another proxy can. See `peers.rs`.
     is_cut_off: bool,
     has_ended: bool,
 }
@@ -105,7 +105,7 @@ impl Registration {
         }
     }
 
-    /// `None`: the proxy has not joined a dashboard.
+    /// What the proxy keeps of its dashboard. `None`: the proxy has not joined a dashboard.
     #[must_use]
     pub fn joined(&self) -> Option<Joined> {
         self.state().joined.clone()
@@ -133,7 +133,8 @@ impl Registration {
             && self.state().contact.is_some_and(|contact| contact.elapsed() > SILENCE_MAX)
     }
 
-    /// A dashboard has registered the proxy. If it has not queried it for that, it is an older one, or that of Codis.
+    /// A dashboard has registered the proxy. If the dashboard has not queried the proxy while doing so, it is
+    /// an older dashboard or that of Codis, and no queries are expected from it.
     pub fn note_registered(&self) {
         if self.is_forgotten() {
             self.state().contact = None;
@@ -166,7 +167,7 @@ impl Registration {
         self.state().is_cut_off
     }
 
-    /// Returns whether that has changed.
+    /// Sets whether this proxy is cut off, and returns whether the value has changed.
     pub(crate) fn set_cut_off(&self, is_cut_off: bool) -> bool {
         std::mem::replace(&mut self.state().is_cut_off, is_cut_off) != is_cut_off
     }
@@ -223,7 +224,8 @@ impl Registration {
         })
     }
 
-    /// INVARIANT G-1.
+    /// INVARIANT G-1: a slot update is only accepted if the store of its dashboard has had the generation of
+    /// this proxy's slots. Otherwise a restored store would replace newer slots with old ones.
     fn accepts(&self, announcement: &Announcement) -> bool {
         self.last_announcement()
             .is_none_or(|joined| announcement.generations.includes(joined.generation))

@@ -66,7 +66,7 @@ pub(crate) struct View {
     pub(crate) mover: MoverReport,
     /// The session with the coordinator, if there is one.
     pub(crate) coordinator: Option<CoordinatorReport>,
-    /// Whether its lease has a session, if it needs one.
+    /// Whether the proxy's lease has a session. `None`: the proxy needs no lease.
     pub(crate) has_lease_session: Option<bool>,
     pub(crate) security: SecurityView,
     pub(crate) handshakes_failed: u64,

@@ -42,9 +42,9 @@ impl Value {
 /// A metric of a service, or of a command of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Metric {
-    /// Without dots; empty for the process.
+    /// The name of the service, without dots; empty for a metric of the process.
     pub(super) service: String,
-    /// In lower case; empty for other metrics.
+    /// The name of the command in lower case; empty for other metrics.
     pub(super) command: String,
     /// The address of an endpoint of a TCP service; empty for other metrics.
     pub(super) endpoint: String,
@@ -54,7 +54,7 @@ pub(super) struct Metric {
 }
 
 impl Metric {
-    /// A metric of a service, or with an empty name of the process.
+    /// A metric of a service. If `service` is empty, the metric belongs to the process.
     pub(super) fn new(service: &str, name: &'static str, value: Value) -> Self {
         Self {
             service: clean(service),
@@ -121,7 +121,7 @@ impl LastFlush {
     }
 }
 
-/// Reads the current metrics. Those of the servers are missing while a worker does not respond.
+/// Reads the current metrics. The metrics of the servers are missing while a worker does not respond.
 pub(super) async fn metrics(all: &RunningServices) -> Vec<Metric> {
     // All queries are sent before the first answer is awaited.
     let overviews: Vec<_> = all.services.iter().map(|service| service.workers.overview()).collect();

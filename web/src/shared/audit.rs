@@ -2,7 +2,7 @@
 //!
 //! A body is never copied, because it may contain anything. The log has the value that the handler has parsed from it.
 //!
-//! Bounds: a longer body than [`BODY_BYTES_MAX`] is replaced by its size.
+//! Bounds: a body longer than [`BODY_BYTES_MAX`] is replaced by its size.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::shared::server::Logs;
 
 const BODY_BYTES_MAX: usize = 256 << 10;
 
-/// The fields with placement rules and ranges of slots.
+/// The fields that [`redact`] leaves alone: they contain placement rules and ranges of slots, not addresses.
 const NOT_ADDRESSES: [&str; 5] = ["add", "remove", "before", "replace", "slots"];
 
 /// The length of an xauth.
@@ -65,7 +65,8 @@ pub(crate) fn note_parsed(request: &HttpRequest, value: &impl Serialize) {
     });
 }
 
-/// A change, which is also written if its connection ends first.
+/// A running request that may change something. If its connection ends before the response, dropping this
+/// value still writes the request to the audit log.
 struct Running {
     log: Arc<AuditLog>,
     entry: Option<AuditEntry>,
@@ -176,7 +177,7 @@ fn redact(value: &mut Value) {
         Value::String(text) => *text = quotable(text).into_owned(),
         Value::Array(items) => items.iter_mut().for_each(redact),
         Value::Object(fields) => {
-            // This can be any file.
+            // The field `backup` can contain any file.
             fields.remove("backup");
             let others =
                 fields.iter_mut().filter(|(name, _)| !NOT_ADDRESSES.contains(&name.as_str()));

@@ -18,7 +18,7 @@ use crate::shared::server::ConnectionState;
 /// The largest body. 1024 slots with ten replicas each need less than a tenth of it.
 const BODY_BYTES_MAX: usize = 8 << 20;
 
-/// The most values in a body. A value of two bytes can take hundreds once it is parsed.
+/// The most values in a body. A value of two bytes can take hundreds of bytes once it is parsed.
 const VALUES_MAX: usize = 1 << 17;
 
 /// The timeout for a body.

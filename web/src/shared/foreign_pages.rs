@@ -78,7 +78,8 @@ pub(crate) fn check_host_name(request: &HttpRequest, hosts: &HostNames) -> Resul
     let Some(host) = header(request, HOST).filter(|host| !hosts.accepts(host)) else {
         return Ok(());
     };
-    // codis-fe passes the name on under which it was opened. Any page can add its query, so that proves nothing.
+    // codis-fe passes the name on under which it was opened. Any page can add the query of codis-fe, so the
+    // query proves nothing, and only selects the advice.
     let advice = if request.query_string().starts_with(CODIS_FE_QUERY) {
         "open codis-fe by its IP address, or add its name to the dashboard's setting"
     } else {

@@ -16,7 +16,7 @@ const STATUS_REFUSED: u16 = 800;
 const JSON: &str = "application/json; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// The reason why a request was refused. It had no effect, unless it is unfinished.
+/// The reason why a request was refused. The request had no effect, unless it is unfinished.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
     cause: String,

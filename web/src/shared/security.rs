@@ -5,8 +5,8 @@
 //! | routes with an xauth          | callers that have `admin_auth` or `product_auth`               |
 //! | names of keys, and requests   | with `admin_auth` or `admin_read_token`, callers that send the |
 //! |                               | token, a password or the xauth in `Authorization`              |
-//! | other routes                  | the same, but only with `admin_read_token`                     |
-//! | setloglevel                   | the same, because the tools that use it have no password       |
+//! | other routes                  | with `admin_read_token`, callers that send such a secret       |
+//! | setloglevel                   | like other routes, because its tools have no password          |
 //! | model, healthz, readyz        | all clients: dashboards and supervisors have no token yet      |
 //!
 //! Web pages of other sites have no access, see [`crate::shared::foreign_pages`].
@@ -107,7 +107,7 @@ pub(crate) fn check_fleet_proof(
 }
 
 fn is_xauth(admin: &Admin, given: &str) -> bool {
-    // All are compared, so the time does not show which one matches.
+    // All xauths are compared, so the time does not show which one matches.
     admin.identity.xauths.iter().filter(|xauth| xauth.matches(given.as_bytes())).count() > 0
 }
 
@@ -120,7 +120,7 @@ fn is_for_empty_password(admin: &Admin, given: &str) -> bool {
         && proxy_xauth(&model.product_name, &no_password, &model.token).matches(given.as_bytes())
 }
 
-/// Compares a secret with rate limiting. `None` after too many wrong ones from the same address.
+/// Compares a secret with rate limiting. `None` after too many wrong secrets from the same address.
 pub(crate) fn guess(request: &HttpRequest, is_right: impl FnOnce() -> bool) -> Option<bool> {
     let is_right = may_guess(request).then(is_right);
     note_guess(request, is_right);

@@ -1,7 +1,7 @@
 //! The connections of the admin server, and their limits.
 //!
 //! ```text
-//! socket ─► TLS, with `admin_tls` ─► Connection (write deadline) ─► HTTP/1.1 ─► routes of `lib.rs`
+//! socket ─► TLS, with `admin_tls` ─► Connection (write deadline) ─► HTTP/1.1 ─► routes
 //!                                       └── ConnectionState ◄── Connections: closes one when there are too many
 //! ```
 //!
@@ -10,8 +10,9 @@
 //! been idle for the longest time. Connections with a running request are replaced last.
 //!
 //! While a request runs, further requests of the client stay in the socket, except for
-//! [`READ_AHEAD_MAX`] bytes. Only one of these is decoded, because that needs a hundred times the memory. At most
-//! [`PAGES_MAX`] responses are computed at the same time, so health checks are not delayed by others.
+//! [`READ_AHEAD_MAX`] bytes. Only one of these further requests is decoded, because a decoded request needs a
+//! hundred times the memory. At most [`PAGES_MAX`] responses are computed at the same time, so health checks
+//! are not delayed by others.
 //!
 //! Bounds: one thread; [`HEAD_TIMEOUT`] for the handshake and to send the head of a request, [`WRITE_TIMEOUT`] to read a
 //! response, [`IDLE_TIMEOUT`] between two requests.
@@ -168,7 +169,7 @@ pub(crate) fn listen(
 /// What the HTTP service takes.
 type Accepted = (Connection, Protocol, Option<SocketAddr>);
 
-/// Makes the handshakes of a server.
+/// Makes the TLS handshakes of a server, and reports those that fail.
 struct Entrance {
     tls: Option<TlsServer>,
     logs: Logs,
@@ -345,7 +346,8 @@ impl Connection {
         }
     }
 
-    /// Passes on the bytes up to the end of the second head. So they include a short body of the first request.
+    /// Passes on the bytes up to the end of the second head. So the passed bytes include a short body of the
+    /// first request.
     fn pass_on(&mut self, buffer: &mut ReadBuf<'_>) {
         let mut ends = self
             .pipelined

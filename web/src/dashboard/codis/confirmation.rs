@@ -1,4 +1,5 @@
-//! The API of Codis cannot confirm a step that could destroy or hide keys. Its refusal names the command that can.
+//! The API of Codis cannot confirm a step that could destroy or hide keys. So the refusal of such a step
+//! names the command that can confirm it.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +26,7 @@ pub(super) fn advice(order: &Order, dashboard: &str) -> String {
         _ => vec!["--help".to_owned()],
     };
     let commands =
-        commands.iter().map(|one| format!("`keyway admin --dashboard {dashboard} {one}`"));
+        commands.iter().map(|command| format!("`keyway admin --dashboard {dashboard} {command}`"));
     format!("The API of Codis cannot confirm this: use {}", Vec::from_iter(commands).join(" and "))
 }
 

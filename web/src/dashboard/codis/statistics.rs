@@ -1,10 +1,11 @@
 //! `/topom` and the statistics, which `codis-ha` acts on.
 //!
-//! For `codis-ha`, a proxy or a server without statistics is dead, and is stopped at once. A refused request ends its own
-//! process. So these requests wait while the leader changes, and until it has asked every proxy and server. Without the
-//! coordinator, they return the last state: nothing can be removed then.
+//! For `codis-ha`, a proxy or a server without statistics is dead, and is stopped at once. A refused request
+//! ends the process of `codis-ha` itself. So these requests wait while the leader changes, and until the
+//! leader has asked every proxy and server. Without the coordinator, the requests return the last state:
+//! nothing can be removed then.
 //!
-//! Bounds: [`PATIENCE`] per request.
+//! Bounds: [`WAIT_MAX`] per request.
 
 use std::time::Duration;
 
@@ -17,8 +18,9 @@ use crate::dashboard::leader::{is_passed_on, pass_on};
 use crate::dashboard::{ACTOR_TIMEOUT, DashboardAdmin, refused};
 use crate::shared::reply::{Refusal, Response};
 
-/// Longer than an election after a crash. Codis' tools wait for one minute.
-const PATIENCE: Duration = Duration::from_secs(50);
+/// How long a request waits for the complete state: longer than an election after a crash. Codis' tools wait
+/// for one minute.
+const WAIT_MAX: Duration = Duration::from_secs(50);
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -38,7 +40,7 @@ pub(super) async fn respond(
     admin: &DashboardAdmin,
     form: impl Fn(&ProductOverview) -> HttpResponse,
 ) -> Response {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     loop {
         match attempt(request, admin, &form).await {
             Attempt::Final(response) => return response,

@@ -85,8 +85,11 @@ impl History {
             });
             self.groups.entry(*group).or_default().push(point.unwrap_or_default());
         }
-        let last = |now: &Counters| self.last.proxies.iter().find(|one| one.process == now.process);
-        let proxies: Vec<Point> = now.proxies.iter().map(|one| rates(one, last(one))).collect();
+        let last = |now: &Counters| {
+            self.last.proxies.iter().find(|earlier| earlier.process == now.process)
+        };
+        let proxies: Vec<Point> =
+            now.proxies.iter().map(|proxy| rates(proxy, last(proxy))).collect();
         let primaries = now.primaries.values().flatten();
         self.product.push(Point {
             requests: proxies.iter().filter_map(|point| point.requests).reduce(|a, b| a + b),

@@ -8,7 +8,7 @@
 //! later or has moved.
 //!
 //! UDP has no acknowledgements. If no process listens on the port, an ICMP message arrives after the datagram
-//! was sent. Each report waits for it during [`REFUSAL_WAIT`].
+//! was sent. Each report waits for that message for [`REFUSAL_WAIT`].
 //!
 //! Bounds: datagrams of [`DATAGRAM_BYTES_MAX`], which are not fragmented on Ethernet.
 
