@@ -29,15 +29,15 @@ pub fn machine_of(addr: &str) -> String {
     if is_local { "localhost".to_owned() } else { host.to_ascii_lowercase() }
 }
 
-/// What an error or a log may quote of a text that was given as an address. A valid address stays as it is.
+/// The part of a supposed address that is safe to quote in an error or a log. A valid address stays as it is.
 ///
 /// People paste URLs and connection strings with passwords. So this only keeps what has the form of a scheme, a host and a
 /// port, or of a path.
 #[must_use]
 pub fn quotable(text: &str) -> Cow<'_, str> {
-    /// More than a host name and a port can have.
+    /// A longer text cannot be a host name with a port.
     const BYTES_MAX: usize = 300;
-    /// A mistyped port with its separator.
+    /// The maximum length of a mistyped port, including its separator.
     const PORT_BYTES_MAX: usize = 7;
     if text.contains('@') || text.len() > BYTES_MAX {
         return "***".into();

@@ -9,7 +9,8 @@
 //!
 //! Used by the topology of a proxy, the mover, and the migrators of the workers.
 //!
-//! Invariant O-1: a new direction is refused if it would close a cycle with existing ones.
+//! Invariant O-1: a new direction of migration is refused if it would close a cycle with existing ones.
+//! Servers in a cycle would block each other in `MIGRATE`.
 
 use std::collections::VecDeque;
 
@@ -24,11 +25,11 @@ pub const CYCLE_REFUSAL: &str = "would close a cycle of servers that migrate to 
 pub struct Direction {
     /// The server that sends the keys.
     pub source: BackendAddr,
-    /// The server that receives them.
+    /// The server that receives the keys.
     pub target: BackendAddr,
 }
 
-/// A set of directions. See the [module documentation](self).
+/// The directions in which keys currently migrate. It finds the cycle that a new direction would close.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Directions(Vec<Direction>);
 

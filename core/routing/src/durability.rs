@@ -1,4 +1,5 @@
-//! Which servers must have a write before a proxy acknowledges it, and whether clients may write at all. The dashboard decides that, and sends it with each slot update.
+//! Which servers must have a write before a proxy acknowledges it, and whether clients may write at all. The
+//! dashboard decides both, and sends its decision with each slot update.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,12 +11,12 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DurabilityMode {
-    /// When the primary has it.
+    /// When the primary has the write.
     #[default]
     Off,
-    /// When all in-sync replicas have it, if there are any.
+    /// When all in-sync replicas have the write, if there are any.
     On,
-    /// When all in-sync replicas have it. Without an in-sync replica, the write is refused.
+    /// When all in-sync replicas have the write. Without an in-sync replica, the write is refused.
     Strict,
 }
 
@@ -52,7 +53,7 @@ impl FromStr for DurabilityMode {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ClientAccess {
-    /// Everything.
+    /// Clients may read and write.
     #[default]
     Open,
     /// Clients may only read.
@@ -69,7 +70,8 @@ impl ClientAccess {
     }
 }
 
-/// The field of INFO that counts the commands of its primary that a replica has refused, since Redis 6.
+/// The field of INFO in which a replica counts the commands from its primary that it has refused. It exists
+/// since Redis 6.
 pub const REFUSALS_FIELD: &str = "unexpected_error_replies";
 
 /// Run ids by the address of their server.
@@ -81,12 +83,13 @@ pub type RunIds = BTreeMap<String, String>;
 pub struct DurabilityForm {
     /// The mode of the product.
     pub mode: DurabilityMode,
-    /// Empty with the mode `off`.
+    /// The servers that confirm the writes of each group. Empty with the mode `off`.
     pub groups: Vec<AwaitedGroup>,
     /// What clients may do.
     #[serde(default, skip_serializing_if = "ClientAccess::is_open")]
     pub access: ClientAccess,
-    /// The admin addresses of some proxies. One that cannot confirm writes asks whether these can.
+    /// The admin addresses of some proxies. A proxy that cannot confirm writes asks these peers whether they
+    /// can.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub peers: Vec<String>,
 }
@@ -102,16 +105,17 @@ impl DurabilityForm {
 /// The servers that confirm the writes of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AwaitedGroup {
-    /// The address of its primary.
+    /// The address of the group's primary.
     pub primary: String,
-    /// Its in-sync set, which includes the primary, and the replicas that are joining it.
+    /// The group's in-sync set, which includes the primary, and the replicas that are joining the set.
     pub awaited: RunIds,
-    /// Whether the set has a replica.
+    /// Whether the in-sync set has a replica.
     pub is_protected: bool,
-    /// If their versions or modules differ: the [`REFUSALS_FIELD`] that each one has while it executes all commands.
+    /// The value of [`REFUSALS_FIELD`] that each server keeps as long as it executes all commands. Only set
+    /// if the servers differ in their versions or modules.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub refusals: BTreeMap<String, u64>,
-    /// Its other servers. They only join if a proxy reaches them.
+    /// The group's other servers. They only join the in-sync set if a proxy reaches them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<String>,
 }
@@ -122,22 +126,22 @@ pub type Sightings = BTreeMap<String, Option<Sighting>>;
 /// What a server has reported to a proxy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sighting {
-    /// Its process.
+    /// The run id of the server's process.
     pub run_id: String,
-    /// Its replication id.
+    /// The server's replication id.
     pub history: String,
-    /// Its replication offset.
+    /// The server's replication offset.
     pub offset: u64,
-    /// Whether it is a primary.
+    /// Whether the server is a primary.
     pub is_primary: bool,
-    /// Whether it is a connected replica that is not known to have refused a command.
+    /// Whether the server is a connected replica that is not known to have refused a command.
     pub is_following: bool,
-    /// The time since it was asked, in milliseconds.
+    /// The time since the server was asked, in milliseconds.
     pub age_ms: u64,
 }
 
 impl Sighting {
-    /// Whether it is a replica with the writes of a primary up to this position.
+    /// Whether the server is a replica with the writes of a primary up to this position.
     #[must_use]
     pub fn has_reached(&self, history: &str, offset: u64) -> bool {
         self.is_following && self.history == history && self.offset >= offset

@@ -111,7 +111,7 @@ pub(crate) fn contains(key: &[u8], byte: u8) -> bool {
     }
 }
 
-/// Compares eight bytes at once: returns 0 unless one of those from `start` on is `byte`.
+/// Compares eight bytes at once: returns 0 unless one of the eight bytes from `start` on is `byte`.
 #[inline(always)]
 fn equal_bytes(key: &[u8], start: usize, byte: u8) -> u64 {
     const ONES: u64 = u64::from_ne_bytes([1; 8]);

@@ -28,11 +28,11 @@ pub struct SlotLock {
     pub id: String,
     /// Admin addresses of all participants; the first one runs the move.
     pub participants: Vec<String>,
-    /// The index of this proxy.
+    /// The index of this proxy in `participants`.
     pub own_index: usize,
-    /// Higher than that of every earlier lock that the owner has seen.
+    /// The sequence number, which is higher than that of every earlier lock that the owner has seen.
     pub sequence: u64,
-    /// Its state here.
+    /// The state of the lock at this participant.
     pub state: LockState,
     /// The slots with their previous assignments, in the order of the slots.
     pub before: Assignments,
@@ -43,13 +43,13 @@ pub struct SlotLock {
 pub struct LockChange {
     /// The request.
     pub order: LockOrder,
-    /// As in [`SlotLock`].
+    /// The unique id of the lock.
     pub id: String,
-    /// As in [`SlotLock`].
+    /// Admin addresses of all participants; the first one runs the move.
     pub participants: Vec<String>,
-    /// As in [`SlotLock`].
+    /// The index of this proxy in `participants`.
     pub own_index: usize,
-    /// As in [`SlotLock`].
+    /// The sequence number of the lock: see [`SlotLock::sequence`].
     pub sequence: u64,
     /// The slots with their assignments during the migration.
     pub migrating: Assignments,
@@ -83,7 +83,7 @@ enum Place {
     Source,
     /// All on the target.
     Target,
-    /// This slot is on neither of them.
+    /// This slot is neither on the source nor on the target.
     Elsewhere(SlotId),
 }
 
@@ -109,7 +109,7 @@ impl LockChange {
         self.migrating.iter().map(|(slot, _)| *slot)
     }
 
-    /// Determines the changes.
+    /// Determines how this request changes the slots and the lock records.
     ///
     /// # Errors
     /// When another lock has one of the slots, or one was moved elsewhere.
@@ -218,7 +218,7 @@ impl SlotTable {
         slots.find(is_held).map_or(Ok(()), |slot| Err(Refused::Held(slot)))
     }
 
-    /// Returns the records without these slots in final ones.
+    /// Returns the lock records, with these slots removed from every record whose state is final.
     #[must_use]
     pub fn locks_without(&self, slots: &[SlotId]) -> Vec<SlotLock> {
         let slots: BTreeSet<SlotId> = slots.iter().copied().collect();

@@ -9,8 +9,8 @@
 //! server have the slot [`SlotId::UNPLACED`], and their requests wait or fail. So these keys can be moved, and proxies with
 //! pending rules and with the next ones agree on all keys that they serve.
 //!
-//! `links.rs` records which keys are used together, and `script.rs` what scripts can reach. `needs.rs` turns both into pairs,
-//! `link.rs` checks rules against these, and `suggestion.rs` finds joins.
+//! `links.rs` records which keys are used together, and `script.rs` what scripts can reach. `needs.rs` turns
+//! both into pairs of keys, `link.rs` checks rules against these pairs, and `suggestion.rs` finds joins.
 //!
 //! Pure. Bounds: [`RULES_MAX`] rules with [`TEXT_BYTES_MAX`] bytes together.
 
@@ -161,7 +161,7 @@ pub struct KeySlots<'p> {
 }
 
 impl From<KeySpace> for KeySlots<'_> {
-    /// Without rules.
+    /// The slots of a key space without rules.
     fn from(key_space: KeySpace) -> Self {
         Self { key_space, database: 0, ruled: None }
     }
@@ -178,7 +178,7 @@ impl<'p> KeySlots<'p> {
         }
     }
 
-    /// The slot of a script without keys: that of the rule for its whole database, or else 0.
+    /// The slot of a script without keys: the slot that a rule gives to its whole database, or else 0.
     #[must_use]
     #[cold]
     pub fn slot_without_key(self) -> SlotId {
@@ -211,8 +211,9 @@ impl<'p> KeySlots<'p> {
         Some(self.in_database(database).current_slot_of(key))
     }
 
-    /// Whether clients get a keyspace notification, if it is about a temporary key, or about a key that moves for pending rules.
-    /// Clients cannot use such a key meanwhile, so only its move deletes or renames it.
+    /// Whether clients get a keyspace notification about a temporary key, or about a key that moves for
+    /// pending rules. `None` for all other messages. Clients cannot use a key while it moves, so only its
+    /// move deletes or renames it.
     #[must_use]
     pub fn shows_event_of_move(
         self,
@@ -266,7 +267,8 @@ impl<'p> KeySlots<'p> {
             .is_none_or(|(rule, _)| rule.is_exception())
     }
 
-    /// The slot of all keys that begin like this. `None`: it may depend on the rest.
+    /// The slot of all keys that start with `beginning`. `None` if the slot may depend on the rest of the
+    /// key.
     #[must_use]
     pub fn slot_of_beginning(self, beginning: &[u8]) -> Option<SlotId> {
         let rules = || {
@@ -281,7 +283,8 @@ impl<'p> KeySlots<'p> {
             // The hash tag is the part between the first `{` and the next `}`.
             _ => self.key_space.hash_tag(beginning).is_some(),
         };
-        // The rest may have a hash tag, so only a join of all keys decides. The operator vouches for the prefixes that it spreads.
+        // The rest of the key may have a hash tag, so only a join of all keys decides the slot. The operator
+        // vouches for the prefixes that the join leaves spread.
         let joins_all = |join: &PlacementRule| {
             let word = link::NEW_WORDS[0];
             let is_joined =

@@ -23,7 +23,8 @@
 //! query each other. No invariant below depends on time.
 //!
 //! Invariants:
-//! K-1 `Migrating` and `Reverted` are final. A participant saves its state before it answers.
+//! K-1 the states `Migrating` and `Reverted` of a slot lock are final. A participant saves its state before
+//!     it answers.
 //! K-2 `Unlock` is sent only by the process that has received `Locked` from every participant, and
 //!     only once. After `Revert` it is never sent.
 //! K-3 participant 0 becomes `Migrating` only after another participant has. Without others it
@@ -43,8 +44,8 @@ pub const LEASE: Duration = Duration::from_secs(4);
 /// The interval between renewals.
 pub const RENEW_PAUSE: Duration = Duration::from_secs(1);
 
-/// Maximum time that a request waits for such a lock. If a participant does not reply, the others
-/// need two rounds of two seconds each after the lease has expired.
+/// Maximum time that a request waits for a shared slot lock. If a participant does not reply, the others need
+/// two rounds of two seconds each after the lease has expired.
 pub const LOCKED_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The state of a lock at one participant.
@@ -160,7 +161,7 @@ impl fmt::Display for LockState {
 /// The response of a participant to `Expire`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExpireResponse {
-    /// Its new state.
+    /// The new state of the lock at the participant.
     State(LockState),
     /// No response.
     Missing,

@@ -6,8 +6,8 @@
 //! cannot overtake each other.
 //!
 //! Invariants:
-//! T-1 the table has an entry for each slot.
-//! T-2 the epoch never decreases.
+//! T-1 the slot table has an entry for each slot.
+//! T-2 the epoch of the slot table never decreases, so a late update cannot restore old assignments.
 
 use crate::locked_slots::SlotLock;
 use crate::placement::{Placement, RuleSet};
@@ -168,7 +168,7 @@ impl SlotTable {
         self.rules = rules;
     }
 
-    /// Where keys lie.
+    /// The placement that gives each key its slot, according to the rules of this table.
     #[must_use]
     pub fn placement(&self) -> Placement {
         Placement::pending(self.key_space, &self.rules, || {

@@ -23,12 +23,12 @@ pub(super) const JOIN_PREFIX: &str = "@join:";
 pub(super) struct Join {
     /// What precedes the part in braces in the result. So the result has a namespace, which a later join can name.
     pub(super) before_part: Vec<u8>,
-    /// It does not apply to bytes that begin with one of these.
+    /// The prefixes that stay spread: the join does not apply to bytes that begin with one of them.
     pub(super) spread: Vec<Vec<u8>>,
 }
 
 impl PlacementRule {
-    /// Whether it only joins keys.
+    /// Whether this rule is a join, which never separates keys.
     #[must_use]
     pub fn is_join(&self) -> bool {
         self.join.is_some()
@@ -42,12 +42,12 @@ impl PlacementRule {
         self
     }
 
-    /// The prefixes that it leaves spread.
+    /// The prefixes that this join leaves spread.
     pub(super) fn spread(&self) -> &[Vec<u8>] {
         self.join.as_ref().map_or(&[], |join| &join.spread)
     }
 
-    /// Leaves a prefix spread, if it is a join that matches such bytes.
+    /// Leaves a prefix spread, if this rule is a join that matches bytes with that prefix.
     pub(super) fn leave_spread(&mut self, prefix: &[u8]) {
         let is_matched =
             self.matches(self.database().unwrap_or(0), &[prefix, NEW_WORDS[0]].concat());
@@ -59,7 +59,8 @@ impl PlacementRule {
         }
     }
 
-    /// The bytes that are hashed after this join, if it applies to those so far.
+    /// The bytes that are hashed after this join. `None` if it does not apply to `bytes`, which are hashed so
+    /// far.
     #[inline]
     pub(super) fn joined<'k>(
         &'k self,

@@ -1,4 +1,5 @@
-//! Two keys that requests need in one slot, or many such pairs, and the check whether rules give them that.
+//! Two keys that requests need in one slot, or many such pairs, and the check whether rules keep them in one
+//! slot.
 //!
 //! The check does not guess. It compares the hashed bytes, so that no pair passes by chance, and it tries the varying parts with
 //! which each rule could separate a pair.
@@ -20,9 +21,9 @@ pub(super) const NEW_WORDS: [&[u8]; 2] = [b"Q7xZ3", b"J9wV5"];
 pub enum UseKind {
     /// A script uses the second key without declaring it. The first one is empty if it declares none.
     Undeclared,
-    /// A script declares both.
+    /// A script declares both keys.
     Declared,
-    /// A command or a transaction needs both at once.
+    /// A command or a transaction needs both keys at once.
     Atomic,
     /// The keys are in a transaction that can run as one per server.
     Splittable,
@@ -31,7 +32,7 @@ pub enum UseKind {
 /// One use of two keys.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyPair<'k> {
-    /// How they are used.
+    /// How the keys are used.
     pub kind: UseKind,
     /// The command, `exec` for a transaction, or the name of the script that has undeclared keys.
     pub command: &'k str,
@@ -39,7 +40,7 @@ pub struct KeyPair<'k> {
     pub databases: [u32; 2],
     /// The keys.
     pub keys: [&'k [u8]; 2],
-    /// The second one stands for all keys that begin like it.
+    /// Whether the second key stands for all keys that begin with it.
     pub is_pattern: bool,
 }
 
@@ -63,7 +64,7 @@ impl<'k> KeyPair<'k> {
         }
     }
 
-    /// Whether its keys hash the same bytes without rules.
+    /// Whether both keys hash the same bytes without rules.
     #[must_use]
     #[inline]
     pub fn is_together(&self) -> bool {
@@ -75,7 +76,7 @@ impl<'k> KeyPair<'k> {
 /// What the two keys of all pairs have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Bond {
-    /// Their varying parts are equal.
+    /// The varying parts of both keys are equal.
     pub(super) is_same: bool,
     /// The keys are equal from the beginning of their varying parts to the first of each of these
     /// separators, or to their end.
@@ -129,7 +130,7 @@ pub struct KeyLink {
     pub command: String,
     /// One of the pairs. Long keys are shortened.
     pub example: [Vec<u8>; 2],
-    /// How often they were seen.
+    /// How often such pairs were seen.
     pub calls: u64,
     pub(super) shapes: [KeyShape; 2],
     pub(super) bond: Bond,
@@ -154,7 +155,7 @@ impl KeyLink {
         }
     }
 
-    /// Whether it stands for a command of a search module: see [`KeyPair::of_search`].
+    /// Whether this link stands for a command of a search module: see [`KeyPair::of_search`].
     pub(super) fn is_search(&self) -> bool {
         self.kind == UseKind::Atomic && is_search_command(self.command.as_bytes())
     }
@@ -169,7 +170,7 @@ impl KeyLink {
         self.shapes.iter().all(|shape| shape.middle.is_none())
     }
 
-    /// Its example.
+    /// The example of this link as a pair.
     pub(super) fn pair(&self) -> KeyPair<'_> {
         let databases = self.shapes.each_ref().map(|shape| shape.database);
         KeyPair {
@@ -181,7 +182,7 @@ impl KeyLink {
         }
     }
 
-    /// Whether it stands for this pair, which is no pattern.
+    /// Whether this link stands for `pair`, which must not be a pattern.
     #[inline]
     pub(super) fn covers(&self, pair: &KeyPair<'_>) -> bool {
         self.kind == pair.kind
@@ -191,7 +192,7 @@ impl KeyLink {
             && (!self.bond.has_hash_tag || pair.is_together())
     }
 
-    /// Lets it stand for all pairs with these wider shapes that have the same in common.
+    /// Widens this link to all pairs that have these shapes and the same [`Bond`] as its pairs so far.
     pub(super) fn widen(&mut self, shapes: [KeyShape; 2]) {
         let none = Bond { is_same: false, until: Separators(0), has_hash_tag: false };
         let bonds = self
@@ -230,7 +231,7 @@ impl KeyLink {
         usual.chain(self.bond.until.iter()).find(|byte| self.bond.until.has(*byte))
     }
 
-    /// Pairs that stand for all of them under these rules.
+    /// Sample pairs that represent all pairs of this link under these rules.
     fn pairs(&self, rules: &[&PlacementRule]) -> Vec<[Vec<u8>; 2]> {
         let [one, other] = &self.shapes;
         let [word, other_word] = NEW_WORDS;
@@ -296,7 +297,7 @@ impl KeyLink {
             .or_else(|| self.separated_sample(placement))
     }
 
-    /// Such a pair whose varying parts have [`NEW_WORDS`].
+    /// A pair that a placement does not keep together, with [`NEW_WORDS`] in its varying parts.
     pub(super) fn separated_sample(&self, placement: &Placement) -> Option<[Vec<u8>; 2]> {
         if self.is_exact() {
             return None;
@@ -325,7 +326,7 @@ impl KeyLink {
         one.hashed(first) != other.hashed(second) && !(self.bond.has_hash_tag && uses_hash_tags())
     }
 
-    /// A guess of the bytes that its keys hash.
+    /// This link with each key replaced by a guess of the bytes that the key hashes.
     pub(super) fn hashed(&self, placement: &Placement) -> Self {
         let word = NEW_WORDS[0];
         let shapes = self.shapes.each_ref().map(|shape| {
@@ -343,7 +344,7 @@ impl KeyLink {
         Self { shapes, ..self.clone() }
     }
 
-    /// Whether a placement can put its keys into different slots.
+    /// Whether a placement can put the keys of this link into different slots.
     #[must_use]
     pub fn is_apart(&self, placement: &Placement) -> bool {
         self.separated(placement).is_some()

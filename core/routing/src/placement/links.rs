@@ -14,10 +14,10 @@ use super::shape::{KeyShape, Separators, first_word, halves, is_separator, start
 
 const LINKS_MAX: usize = 512;
 
-/// The rounds of one compaction. It usually needs one.
+/// The maximum number of rounds in a compaction. One is usually enough.
 const ROUNDS_MAX: usize = 24;
 
-/// The beginnings and the ends of a key that are compared.
+/// How many beginnings and how many ends of a key are compared.
 const STARTS_MAX: usize = 16;
 const ENDS_MAX: usize = 4;
 
@@ -28,7 +28,7 @@ type Ends = (usize, usize);
 #[derive(Clone, Debug, Default)]
 pub struct KeyLinks {
     exact: Vec<KeyLink>,
-    /// The place in `exact` by the hash of a pair.
+    /// The index in `exact` by the hash of a pair.
     places: HashMap<u64, usize>,
     varying: Vec<KeyLink>,
     /// Where the next search in `varying` begins. Applications repeat their pairs in the same order.
@@ -54,7 +54,7 @@ impl KeyLinks {
         }
     }
 
-    /// Forgets the links that a function refuses.
+    /// Keeps only the links for which `keeps` returns true.
     pub fn retain(&mut self, keeps: impl FnMut(&KeyLink) -> bool) {
         let mut all = Vec::from_iter(self.varying.drain(..).chain(self.exact.drain(..)));
         all.retain(keeps);
@@ -134,7 +134,7 @@ impl KeyLinks {
                 break;
             }
         }
-        // Otherwise every few requests would cause a compaction.
+        // Stop compacting if little space was freed. Otherwise every few requests would cause a compaction.
         self.is_full = self.len() > LINKS_MAX * 3 / 4;
     }
 }
@@ -145,8 +145,8 @@ fn next_piece(rest: &[u8]) -> &[u8] {
     halves(rest, starts(word).nth(1).unwrap_or(word.len()).max(1)).0
 }
 
-/// New ends for the shapes whose beginnings are followed by the most different words. If it `is_careful`, only for those that
-/// have their tail and their separators in common with many others.
+/// New ends for the shapes whose beginnings are followed by the most different words. With `is_careful`, only
+/// for the shapes that have their tail and their separators in common with many others.
 fn wider_ends(shapes: &BTreeSet<&KeyShape>, is_careful: bool) -> BTreeMap<KeyShape, Ends> {
     let cuts = || {
         shapes.iter().flat_map(|shape| {

@@ -19,17 +19,17 @@ pub(super) struct Matcher {
 #[derive(Debug, PartialEq, Eq)]
 struct Index {
     entries: Vec<Entry>,
-    /// For each first byte, a bit for each rule that may match. Most keys have none.
+    /// For each first byte, a bit for each rule that may match. For most keys, no bit is set.
     candidates: [u64; 256],
 }
 
-/// A rule, and what all its keys have.
+/// A rule, with the bytes that all matching keys have.
 #[derive(Debug, PartialEq, Eq)]
 struct Entry {
     /// The first bytes, as far as the mask goes.
     head: u64,
     mask: u64,
-    /// A byte that they contain.
+    /// A byte that all matching keys contain.
     later: Option<u8>,
     rule: PlacementRule,
 }
@@ -84,13 +84,13 @@ impl Matcher {
         }
     }
 
-    /// In the order in which they apply.
+    /// All rules, in the order in which they apply.
     pub(super) fn rules(&self) -> impl Iterator<Item = &PlacementRule> {
         let joins = self.joins.iter().flat_map(|joins| &joins.entries);
         self.first.entries.iter().chain(joins).map(|entry| &entry.rule)
     }
 
-    /// The first rule that is no join, and the bytes that count.
+    /// The first matching rule that is not a join, and the tag that it gives to the key.
     #[inline(always)]
     pub(super) fn find<'k>(
         &'k self,

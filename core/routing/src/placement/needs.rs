@@ -29,7 +29,8 @@ use super::{
 #[derive(Default)]
 pub(super) struct ScriptNeeds {
     pub(super) links: Vec<KeyLink>,
-    /// What the scripts without a known text may need. No rule is suggested for these, but the verdict is `unknown` without one.
+    /// What the scripts without a known text may need. No rule is suggested for these links, but the verdict
+    /// is `unknown` without one.
     pub(super) doubtful: Vec<KeyLink>,
     /// Why each script needs its links, as the rest of a sentence that begins with its name.
     pub(super) reasons: BTreeMap<String, String>,
@@ -41,7 +42,7 @@ enum Need {
     /// The calls are taken to be written for Redis Cluster.
     Nothing,
     Preset(&'static Preset),
-    /// These keys stand for all of them.
+    /// Some namespaces in one slot. These keys represent all keys of the namespaces.
     Namespaces(Vec<Vec<u8>>),
     Database,
 }
@@ -66,7 +67,8 @@ impl KeyUsage {
         self.scripts.iter().filter(|(name, _)| !self.vouches.has(name))
     }
 
-    /// The rules only add pairs for the keys that they take out of a namespace.
+    /// What all recorded scripts need. The rules of `placement` only add pairs for the keys that they take
+    /// out of a namespace.
     pub(super) fn script_needs(&self, placement: &Placement) -> ScriptNeeds {
         let mut needs = ScriptNeeds::default();
         let frameworks = self.frameworks();
@@ -166,7 +168,8 @@ impl ScriptUse {
         !self.findings.builds_keys || is_met(&PRESETS.each_ref()) || is_met(&[])
     }
 
-    /// Whether it only appends to the first key of this place, and all keys that begin like that have one slot.
+    /// Whether the script only appends to the first key of this place, and all keys that begin with that key
+    /// have one slot.
     #[must_use]
     pub fn stays_with_key(&self, place: &ScriptPlace, placement: &Placement) -> bool {
         let only_appends = (self.has_tagged_values
@@ -241,7 +244,7 @@ impl ScriptUse {
         links
     }
 
-    /// Why it has a need, as the rest of a sentence that begins with its name.
+    /// Why the script has a need, as the rest of a sentence that begins with its name.
     fn reason(&self, name: &str, place: &ScriptPlace, need: &Need) -> String {
         let action = match &self.reach {
             ScriptReach::Unknown if is_digest(name) => "has a text that no proxy has seen",
@@ -312,7 +315,7 @@ fn has_hash_tag(key: &[u8]) -> bool {
     hashed_without_rules(key).len() < key.len()
 }
 
-/// A key that begins like this. The word stays within the bytes that a link keeps.
+/// An invented key with this beginning. Its invented word stays within the bytes that a link keeps.
 fn any_key(beginning: &[u8]) -> Vec<u8> {
     [halves(beginning, KEY_BYTES_MAX - NEW_WORDS[0].len()).0, NEW_WORDS[0]].concat()
 }
@@ -341,7 +344,7 @@ fn keys_of_namespaces(
         return None;
     }
     let named = texts.iter().filter_map(|text| match text {
-        KeyText::Whole(it) | KeyText::Beginning(it) => Some(namespace_of(it).unwrap_or(it)),
+        KeyText::Whole(name) | KeyText::Beginning(name) => Some(namespace_of(name).unwrap_or(name)),
         KeyText::AfterFirstKey => None,
     });
     let all = Vec::from_iter(named.chain([own]));

@@ -7,17 +7,18 @@ use super::{PlacementRule, RuleError};
 /// The rules for a framework.
 #[derive(Debug)]
 pub struct Preset {
-    /// Its name in `--preset`.
+    /// The name of the preset in `--preset`.
     pub name: &'static str,
     /// The name of the framework.
     pub title: &'static str,
     rules: &'static str,
     /// Patterns of keys that only this framework uses.
     signs: &'static str,
-    /// Patterns of the first keys of its scripts that use undeclared keys. A script with another key is not its own (INVARIANT J-3).
+    /// Patterns of the first keys of its scripts that use undeclared keys. A script with another first key
+    /// does not belong to the framework (INVARIANT J-3).
     script_keys: &'static str,
-    /// Whether its scripts get whole keys as arguments. If not, a script that gets them is not its
-    /// own.
+    /// Whether the framework's scripts get whole keys as arguments. If not, a script that gets such keys does
+    /// not belong to the framework.
     pub(super) passes_keys_as_arguments: bool,
 }
 
@@ -88,7 +89,7 @@ impl Preset {
     /// Finds a preset.
     ///
     /// # Errors
-    /// The text lists all names.
+    /// There is no preset of this name. The error lists all names.
     pub fn named(name: &str) -> Result<&'static Self, RuleError> {
         PRESETS.iter().find(|preset| preset.name.eq_ignore_ascii_case(name)).ok_or_else(|| {
             let name = name.escape_debug();
@@ -97,7 +98,7 @@ impl Preset {
         })
     }
 
-    /// Its rules.
+    /// The rules of this preset.
     pub fn rules(&self) -> impl Iterator<Item = PlacementRule> {
         parsed(self.rules)
     }
@@ -108,7 +109,7 @@ impl Preset {
         rules.map(|rule| rule.clone().into_join(rule.beginning()))
     }
 
-    /// Whether one of its scripts may have this first key.
+    /// Whether one of the framework's scripts may have this first key.
     pub(super) fn has_script_with(&self, key: &[u8]) -> bool {
         parsed(self.script_keys).any(|pattern| pattern.matches(0, key))
     }

@@ -130,7 +130,7 @@ impl PlacementRule {
         self.tag_of(Some(database), key, 0).is_some()
     }
 
-    /// What all its keys begin with. If that is nothing, a byte that they all contain.
+    /// The prefix of all matching keys. If the prefix is empty, also a byte that they all contain.
     pub(super) fn required_bytes(&self) -> (&[u8], Option<u8>) {
         let beginning = self.beginning();
         if !beginning.is_empty() {
@@ -170,12 +170,12 @@ impl PlacementRule {
         self.database
     }
 
-    /// The tag of all its keys, if they have the same one.
+    /// The tag of all matching keys, if they have the same one.
     pub(super) fn fixed_tag(&self) -> Option<&[u8]> {
         if let Tag::Fixed(tag) = &self.tag { Some(tag) } else { None }
     }
 
-    /// The keys with a star between these literals lie together.
+    /// A rule that puts all matching keys into one slot. Its pattern has a star between each two literals.
     pub(super) fn together(literals: &[&[u8]]) -> Self {
         Self::exception(literals).with_tag(&literals.concat())
     }
@@ -200,18 +200,18 @@ impl PlacementRule {
         Self { tag: Tag::Fixed(rule.default_tag()), ..rule }
     }
 
-    /// What all its keys begin with.
+    /// The prefix of all matching keys.
     #[must_use]
     pub fn beginning(&self) -> &[u8] {
         self.literals.first().map_or(&[], Vec::as_slice)
     }
 
-    /// Its key with this word for each star.
+    /// The matching key that has `word` for each star.
     pub(super) fn example(&self, word: &[u8]) -> Vec<u8> {
         self.literals.join(word)
     }
 
-    /// Whether it matches all keys of another rule. Only a star matches a byte that its pattern lacks.
+    /// Whether this rule matches all keys of another rule. Only a star matches a byte that its pattern lacks.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         let foreign =
@@ -256,7 +256,7 @@ pub fn escaped(bytes: &[u8]) -> String {
 /// The bytes of a prefix that is written as in a rule.
 ///
 /// # Errors
-/// It is empty, or has an invalid escape.
+/// The text is empty, ends with `*`, or has an invalid escape.
 pub fn unescaped(text: &str) -> Result<Vec<u8>, RuleError> {
     let tokens = tokens(text).and_then(|all| match all.last() {
         None => Err("it is empty"),

@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{PlacementRule, Preset, RuleError, rule};
 
-/// The most rules: each is a bit of a word.
+/// The maximum number of rules. The matcher has one bit of a `u64` for each.
 pub const RULES_MAX: usize = 64;
 
-/// The most rules that a change may name. It can have all old and all new ones, and repeat some.
+/// The maximum number of rules in a change. A change can name all old and all new ones, and repeat some.
 const EDITED_RULES_MAX: usize = 8 * RULES_MAX;
 
 /// The format of the files and products with joins, which versions before 0.4 refuse.
@@ -58,9 +58,9 @@ impl TryFrom<UncheckedRules> for RuleSet {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RuleEdit {
-    /// Rules that exist already keep their place.
+    /// The rules to add. Rules that exist already keep their place.
     pub add: Vec<PlacementRule>,
-    /// Each must exist.
+    /// The rules to remove. Each must exist.
     pub remove: Vec<PlacementRule>,
     /// The new rules come before this one. Otherwise they come last, but before rules for all keys, and
     /// before joins unless they are joins.
@@ -74,9 +74,9 @@ pub struct RuleEdit {
 /// All rules before and after a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleReplacement {
-    /// The change is refused if these are not the current ones any more.
+    /// The rules before the change. The change is refused if they are no longer the current rules.
     pub old: Vec<PlacementRule>,
-    /// The new ones.
+    /// The rules after the change.
     pub new: Vec<PlacementRule>,
 }
 
@@ -90,7 +90,7 @@ impl RuleSet {
     /// The rules of a setting or a command line, in the same order. `preset:NAME` stands for those of a preset.
     ///
     /// # Errors
-    /// A rule is invalid, or they are too many.
+    /// A rule is invalid, or there are too many rules.
     pub fn parse<'t>(texts: impl IntoIterator<Item = &'t str>) -> Result<Self, RuleError> {
         let mut rules = Vec::new();
         for text in texts {
@@ -103,7 +103,8 @@ impl RuleSet {
         Ok(Self::of(rules))
     }
 
-    /// The format of the files and products that store it. Earlier versions would end a change without moving its keys back.
+    /// The format of the files and products that store this rule set. Earlier versions would end a change
+    /// without moving its keys back.
     #[must_use]
     pub fn stored_format(&self) -> u64 {
         if self.has_joins() {
@@ -126,7 +127,7 @@ impl RuleSet {
 }
 
 impl RuleEdit {
-    /// Checks the number of its rules, because each is compared with all others.
+    /// Checks the number of rules in this change, because each is compared with all others.
     ///
     /// # Errors
     /// There are too many rules.
@@ -141,7 +142,7 @@ impl RuleEdit {
     /// The rules after the change.
     ///
     /// # Errors
-    /// A rule that it names does not exist, a new one could never match, or there would be too many.
+    /// A rule that the change names does not exist, a new one could never match, or there would be too many.
     pub fn applied_to(&self, rules: &[PlacementRule]) -> Result<Vec<PlacementRule>, RuleError> {
         self.check_count()?;
         let mut new = match &self.replace {

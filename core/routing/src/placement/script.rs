@@ -11,17 +11,17 @@ use super::matcher::hashed_without_rules;
 use super::shape::{KEY_BYTES_MAX, halves, namespace_of};
 use crate::KeySpace;
 
-/// With more, the first words of its keys are probably ids.
+/// If a script uses more namespaces than this, the first words of its keys are probably ids.
 const NAMESPACES_MAX: usize = 4;
 const PLACES_MAX: usize = 64;
 
-/// The most texts of a record that joins the results of several versions.
+/// The maximum number of texts in a record that joins the results of several versions.
 const TEXTS_MAX: usize = 16;
 
-/// A longer argument is no part of a key.
+/// A longer argument is assumed not to be part of a key.
 const VALUE_BYTES_MAX: usize = 1024;
 
-/// The database of a place that stands for all.
+/// The database of a place that stands for all databases.
 pub(super) const ALL_DATABASES: u32 = u32::MAX;
 
 /// The keys that a script can use, as far as its text shows that.
@@ -31,11 +31,11 @@ pub enum ScriptReach {
     /// The proxy has not seen its text, or it is a function.
     #[default]
     Unknown,
-    /// Only the declared ones.
+    /// Only the declared keys.
     Declared,
     /// The declared keys, and those that begin with its first key or with one of its texts.
     Prefixes(Vec<KeyText>),
-    /// Any of its database, because data or arguments can supply a whole name.
+    /// Any key of its database, because data or arguments can supply a whole name.
     Database(Vec<KeyText>),
     /// Any key of any database.
     Server(Vec<KeyText>),
@@ -45,11 +45,11 @@ pub enum ScriptReach {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KeyText {
-    /// Its name.
+    /// The whole name of the key.
     Whole(Vec<u8>),
-    /// What precedes a value.
+    /// The beginning of the name, to which the script appends a value.
     Beginning(Vec<u8>),
-    /// The first key precedes a value.
+    /// The script appends a value to its first declared key.
     AfterFirstKey,
 }
 
@@ -61,13 +61,14 @@ impl ScriptReach {
         }
     }
 
-    /// Whether it stays within some namespaces only as long as no value has a hash tag.
+    /// Whether the script stays within some namespaces only as long as no value has a hash tag.
     pub(super) fn appends_values(&self) -> bool {
         let appends = |text: &KeyText| !matches!(text, KeyText::Whole(_));
         matches!(self, Self::Prefixes(texts) if texts.iter().any(appends))
     }
 
-    /// The wider of two reaches, with the texts of both. Another version may have found other ones in the same script.
+    /// The wider of two reaches, with the texts of both. Another version may have found other texts in the
+    /// same script.
     fn with(self, other: Self) -> Self {
         let mut texts = BTreeSet::from_iter(self.texts().iter().chain(other.texts()).cloned());
         let mut wider = self.max(other);
@@ -87,9 +88,10 @@ pub struct TextFindings {
     pub summary: String,
     /// The texts of its reach that always precede a declared key, and so keep the hash tag of that key.
     pub before_keys: Vec<Vec<u8>>,
-    /// The text shows an undeclared key. Otherwise it only fails to prove that there is none.
+    /// The text shows an undeclared key. If false, the text only fails to prove that there is none.
     pub builds_keys: bool,
-    /// A key is made of a declared key and more, so it only has the same slot if that has a hash tag.
+    /// A key is made of a declared key and more, so it only has the same slot if the declared key has a hash
+    /// tag.
     pub extends_first_key: bool,
     /// An argument supplies the whole name of a key.
     pub takes_keys_from_arguments: bool,
@@ -98,9 +100,9 @@ pub struct TextFindings {
 /// All that the text of a script shows. The default stands for a text that the proxy has not seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScriptAnalysis {
-    /// The keys that it can use.
+    /// The keys that the script can use.
     pub reach: ScriptReach,
-    /// The details.
+    /// What the text shows beyond the reach.
     pub findings: TextFindings,
 }
 
@@ -110,17 +112,17 @@ pub struct ScriptAnalysis {
 pub struct ScriptUse {
     /// A server has shown the keys of a call.
     pub is_observed: bool,
-    /// One of them has hashed other bytes than the first declared key.
+    /// An observed key has hashed other bytes than the first declared key.
     pub has_strayed: bool,
     /// The first key of a call, by which people recognize the script.
     pub key: String,
-    /// The keys that it can use.
+    /// The keys that the script can use.
     pub reach: ScriptReach,
-    /// Its reach is the database only because a call has had a value with a hash tag.
+    /// The reach is the whole database only because a call has had a value with a hash tag.
     pub has_tagged_values: bool,
     /// What else its text shows.
     pub findings: TextFindings,
-    /// How often it was sent.
+    /// How often the script was sent.
     pub calls: u64,
     pub(super) places: Vec<ScriptPlace>,
 }
@@ -129,7 +131,7 @@ pub struct ScriptUse {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ScriptPlace {
     pub(super) database: u32,
-    /// Empty: they have any key, or none.
+    /// The first key of one of the calls. Empty if the calls can have any key, or none.
     pub(super) key: Vec<u8>,
     pub(super) is_for_cluster: bool,
     /// See [`DeclaredKeys::with_arguments`].
@@ -160,7 +162,8 @@ impl<'k> DeclaredKeys<'k> {
         Self { database, first, is_for_cluster: are_together && has_tag, passes_tag: false }
     }
 
-    /// Notes whether an argument has the hash tag of these keys. A script that appends values to a prefix is then taken to keep it.
+    /// Notes whether an argument has the hash tag of these keys. A script that appends values to a prefix is
+    /// then assumed to keep that hash tag.
     #[must_use]
     pub fn with_arguments<'v>(self, arguments: impl Iterator<Item = &'v [u8]>) -> Self {
         let tag = hashed_without_rules(self.first);
@@ -188,7 +191,7 @@ impl ScriptPlace {
         DeclaredKeys { database, first: key, is_for_cluster, passes_tag }
     }
 
-    /// Whether it also stands for this call.
+    /// Whether this place also stands for this call.
     #[must_use]
     pub fn covers(&self, call: DeclaredKeys<'_>) -> bool {
         let is_alike = || {
@@ -206,13 +209,13 @@ impl ScriptPlace {
 }
 
 impl ScriptUse {
-    /// Takes over what the text shows.
+    /// Stores the analysis of the script's text.
     pub fn learn(&mut self, analysis: ScriptAnalysis) {
         self.reach = analysis.reach;
         self.findings = analysis.findings;
     }
 
-    /// Whether it may append values to a literal text, so that the arguments of a call matter.
+    /// Whether the script may append values to a literal text, so that the arguments of a call matter.
     #[must_use]
     pub fn may_append_to_text(&self) -> bool {
         let is_beginning = |text: &KeyText| matches!(text, KeyText::Beginning(_));
@@ -275,7 +278,7 @@ impl ScriptUse {
         self.places.push(ScriptPlace { database, key: key.to_vec(), is_for_cluster, passes_tag });
     }
 
-    /// Records the arguments of a call. One with a hash tag could take a key out of its namespace.
+    /// Records the arguments of a call. An argument with a hash tag could take a key out of its namespace.
     pub fn note_values<'v>(&mut self, mut values: impl Iterator<Item = &'v [u8]>) {
         let has_tag = |value: &[u8]| {
             value.len() <= VALUE_BYTES_MAX && hashed_without_rules(value).len() < value.len()
@@ -286,7 +289,8 @@ impl ScriptUse {
         }
     }
 
-    /// What its text alone shows. A value with braces may be one that it appends to a key, but is usually a JSON text.
+    /// This record with the reach that the script's text alone shows. A value with braces may be one that the
+    /// script appends to a key, but is usually a JSON text.
     pub(super) fn by_its_text(&self) -> Cow<'_, Self> {
         match &self.reach {
             ScriptReach::Database(texts) if self.has_tagged_values => {

@@ -116,9 +116,9 @@ impl From<Separators> for String {
 /// What is known about the varying part of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(super) struct Middle {
-    /// The separators that some have.
+    /// The separators that occur in some of the varying parts.
     pub(super) some: Separators,
-    /// The separators that all have.
+    /// The separators that occur in every varying part.
     pub(super) all: Separators,
 }
 
@@ -143,7 +143,7 @@ pub(super) struct KeyShape {
 }
 
 impl KeyShape {
-    /// A key. If it `is_beginning`, all keys that begin like it.
+    /// The shape of one key. With `is_beginning`, the shape of all keys that begin with `key`.
     pub(super) fn of(database: u32, key: &[u8], is_beginning: bool) -> Self {
         let (head, rest) = halves(key, KEY_BYTES_MAX);
         let of_rest = (!rest.is_empty())

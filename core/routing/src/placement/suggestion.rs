@@ -39,24 +39,24 @@ const NEEDS_MAX: usize = 5;
 /// A key of a sample.
 #[derive(Clone, Debug)]
 pub struct StoredKey {
-    /// Its database.
+    /// The database of the key.
     pub database: u32,
-    /// Its name.
+    /// The name of the key.
     pub name: Vec<u8>,
-    /// How much it stands for, in any unit.
+    /// How much data the key represents, in any unit.
     pub weight: u64,
 }
 
 /// The result of a search.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Suggestion {
-    /// All rules afterwards.
+    /// All rules after the suggestion is applied.
     pub rules: Vec<PlacementRule>,
-    /// The new ones among them.
+    /// The rules that the suggestion adds or changes.
     pub new: Vec<SuggestedRule>,
     /// The prefixes that these rules gather although no record needs that, with their weights. The largest comes first.
     pub spreadable: Vec<(Vec<u8>, u64)>,
-    /// Further ones that only transactions keep together, because the proxies do not split these.
+    /// Further prefixes that could be spread if the proxies split transactions.
     pub spreadable_after_split: Vec<Vec<u8>>,
 }
 
@@ -76,9 +76,9 @@ pub struct Evidence<'e> {
 pub struct SuggestedRule {
     /// The rule.
     pub rule: PlacementRule,
-    /// The framework whose preset has it.
+    /// The framework whose preset has the rule.
     pub framework: Option<&'static str>,
-    /// The most frequent first.
+    /// The requests that need the rule, the most frequent first.
     pub needs: Vec<RuleNeed>,
 }
 
@@ -88,9 +88,9 @@ pub struct SuggestedRule {
 pub struct RuleNeed {
     /// The command, or the name of the script, as a [`Dismissal`](super::Dismissal) takes it.
     pub command: String,
-    /// One of them in words.
+    /// A description of one such request.
     pub example: String,
-    /// How often they were recorded.
+    /// How often such requests were recorded.
     pub calls: u64,
 }
 
@@ -105,14 +105,14 @@ struct Search<'s> {
     /// Why scripts need their links.
     reasons: BTreeMap<String, String>,
     rules: Vec<PlacementRule>,
-    /// The number of the current ones, which come first.
+    /// The number of current rules, which come first in `rules`.
     kept: usize,
 }
 
 /// The rules that some records need. `spread` has the prefixes that the operator takes out of all joins, also of the current ones.
 ///
 /// # Errors
-/// A record needs one of these prefixes.
+/// A record needs the keys of a prefix in `spread` to stay together.
 pub fn suggest(
     current: &[PlacementRule],
     evidence: Evidence<'_>,
@@ -231,8 +231,8 @@ impl<'s> Search<'s> {
         self.links.iter().find(|link| link.is_apart(&placement))
     }
 
-    /// Removes new rules whose keys a later one takes. Those of presets and ids stay beside a join of a whole database, so that
-    /// the operator can spread their keys.
+    /// Removes new rules whose keys a later one takes. The rules for presets and ids stay beside a join of a
+    /// whole database, so that the operator can spread their keys.
     fn remove_needless(&mut self) {
         for place in (self.kept..self.rules.len()).rev() {
             let (Some(rule), others) = (self.rules.get(place), without(&self.rules, place)) else {
@@ -252,7 +252,7 @@ impl<'s> Search<'s> {
         }
     }
 
-    /// The links that come apart without a rule, or else those to whose keys it applies.
+    /// The links that come apart without a rule, or else the links to whose keys the rule applies.
     fn needs_of(&self, place: usize) -> Vec<RuleNeed> {
         let with = placed(&self.rules);
         let without = placed(&without(&self.rules, place));

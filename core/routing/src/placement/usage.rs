@@ -11,14 +11,14 @@ use super::{KeyLink, KeyLinks, ScriptUse, Vouches};
 
 const SCRIPTS_MAX: usize = 4096;
 
-/// So many digits of a digest name a script.
+/// The minimum number of digits of a digest that identify a script.
 const DIGITS_MIN: usize = 8;
 
 /// What proxies have recorded about the keys that their clients use together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeyUsage {
-    /// For how long it was recorded.
+    /// The duration of the recording.
     pub seconds: u64,
     /// Clients have sent requests with keys or channels. False from versions before 0.4.
     pub has_requests: bool,
@@ -28,7 +28,7 @@ pub struct KeyUsage {
     pub scripts: BTreeMap<String, ScriptUse>,
     /// The digests of the other scripts. Their texts may never be sent again.
     pub harmless: BTreeSet<String>,
-    /// The scripts that need no rule by the word of an operator. No dismissal removes them.
+    /// The scripts that need no rule because an operator vouches for them. No dismissal removes them.
     #[serde(skip_serializing_if = "Vouches::is_empty")]
     pub vouches: Vouches,
     /// Requests that need a single server whatever the rules are.
@@ -37,18 +37,18 @@ pub struct KeyUsage {
     pub dropped: u64,
 }
 
-/// The records that an operator gives up. Their requests are recorded again when they recur.
+/// Selects the records that an operator discards. Their requests are recorded again when they recur.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Dismissal {
     /// A command, a function, or the beginning of the digest of a script. `None`: all.
     pub command: Option<String>,
-    /// Only those with a key that begins like this.
+    /// Only records with a key that begins with this prefix are dismissed.
     pub prefix: Vec<u8>,
 }
 
 impl Dismissal {
-    /// Whether it has neither limit.
+    /// Whether the dismissal names neither a command nor a prefix.
     #[must_use]
     pub fn takes_all(&self) -> bool {
         *self == Self::default()
@@ -63,19 +63,19 @@ impl Dismissal {
         })
     }
 
-    /// Whether it concerns a link.
+    /// Whether the dismissal applies to a link.
     #[must_use]
     pub fn takes_link(&self, link: &KeyLink) -> bool {
         self.names(&link.command) && link.example.iter().any(|key| key.starts_with(&self.prefix))
     }
 
-    /// Whether it concerns a script.
+    /// Whether the dismissal applies to a script.
     #[must_use]
     pub fn takes_script(&self, name: &str, script: &ScriptUse) -> bool {
         self.names(name) && script.places.iter().all(|place| place.key.starts_with(&self.prefix))
     }
 
-    /// Whether it concerns a command, or a text that begins with one, whatever its keys are.
+    /// Whether the dismissal applies to a command, or to a text that begins with one, whatever its keys are.
     #[must_use]
     pub fn takes_command(&self, text: &str) -> bool {
         self.prefix.is_empty() && self.names(text.split(' ').next().unwrap_or_default())
@@ -83,7 +83,7 @@ impl Dismissal {
 }
 
 impl KeyUsage {
-    /// The records of several workers or processes. They have the time of the shortest one.
+    /// Combines the records of several workers or processes. The result has the shortest duration.
     pub fn joined(all: impl IntoIterator<Item = Self>) -> Self {
         let mut sum = Self::default();
         let mut links = KeyLinks::default();
@@ -108,7 +108,8 @@ impl KeyUsage {
                 }
             }
         }
-        // Such a record is from a time without the text, or from a version that could prove less.
+        // The record of a script that is known to be harmless is from a time without the text, or from a
+        // version that could prove less.
         sum.scripts.retain(|name, _| !sum.harmless.contains(name));
         let dropped = sum.dropped.saturating_add(links.dropped);
         Self {
@@ -141,7 +142,7 @@ impl KeyUsage {
         Self { seconds, dropped: all.dropped.max(other.dropped), ..all }
     }
 
-    /// Whether it has more than a time and traffic.
+    /// Whether anything was recorded besides the duration and the presence of requests.
     #[must_use]
     pub fn has_records(&self) -> bool {
         !(self.links.is_empty()
@@ -178,7 +179,8 @@ impl KeyUsage {
         links.chain(scripts).fold(rest, u64::wrapping_add)
     }
 
-    /// Removes the links that only a rule by hand can separate. While `fits` refuses the records, it merges links, and then drops half of all.
+    /// Removes the links that only a hand-written rule can separate. While `fits` refuses the records, it
+    /// merges links, and then drops half of all.
     pub fn shrink(&mut self, fits: impl Fn(&Self) -> bool) {
         self.links.retain(|link| !link.bond.has_hash_tag);
         if !fits(self) {
@@ -201,7 +203,7 @@ impl KeyUsage {
         }
     }
 
-    /// Returns the number of the records that it has removed.
+    /// Removes the records that a dismissal selects, and returns their number.
     pub fn dismiss(&mut self, dismissal: &Dismissal) -> usize {
         let count = |usage: &Self| {
             usage.links.len()

@@ -17,12 +17,12 @@ const NAMED_MAX: usize = 8;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UsageVerdict {
-    /// All of them do.
+    /// All recorded requests work.
     Ready,
-    /// None is known to fail, but the records are incomplete.
+    /// No request is known to fail, but the records are incomplete.
     #[default]
     Unknown,
-    /// Some fail.
+    /// Some requests fail.
     NotReady,
 }
 
@@ -97,7 +97,7 @@ impl KeyUsage {
     }
 }
 
-/// Only clients have the text of a cached script, and NOSCRIPT would break those that never send it.
+/// Only clients have the text of a cached script, and NOSCRIPT would break the clients that never send it.
 fn ways_to_a_text(database: u32) -> String {
     let rule = if database == ALL_DATABASES { "*".to_owned() } else { format!("*@{database}") };
     format!(
@@ -125,7 +125,7 @@ fn shortened(mut all: impl Iterator<Item = String>) -> Vec<String> {
 }
 
 impl KeyLink {
-    /// What happens to its requests if a placement separates their keys.
+    /// What happens to the requests of this link if a placement separates their keys.
     #[must_use]
     pub fn failure(&self, placement: &Placement) -> String {
         let keys = self.separated(placement).unwrap_or_else(|| self.example.clone());

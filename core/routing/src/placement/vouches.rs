@@ -43,10 +43,10 @@ impl Vouches {
         self.0.is_empty()
     }
 
-    /// Vouches for a script, or withdraws that.
+    /// Vouches for a script, or withdraws the vouch.
     ///
     /// # Errors
-    /// It is no digest, or there are too many.
+    /// `digest` is not a full digest, or the list is full.
     pub fn decide(&mut self, digest: &str, is_withdrawn: bool) -> Result<(), RuleError> {
         let digest = digest.to_ascii_lowercase();
         if !is_digest(&digest) {

@@ -14,7 +14,7 @@ use crate::placement::shape::{
     common_len, first_word, halves, has_digit, has_id, is_separator, starts,
 };
 
-/// The different words in links, or else in stored keys, that show an id.
+/// How many different words at one position show an id: in links, or else in stored keys.
 const USED_IDS_MIN: usize = 3;
 const STORED_IDS_MIN: usize = 16;
 
@@ -26,11 +26,11 @@ type Heads = [Vec<u8>; 2];
 struct Family {
     /// What precedes and what follows the id.
     ends: BTreeSet<(Vec<u8>, Vec<u8>)>,
-    /// The separators that may end it.
+    /// The separators that may end the id.
     separators: BTreeSet<u8>,
-    /// An empty one stands for many.
+    /// The ids that were seen. An empty id stands for many.
     ids: BTreeSet<Vec<u8>>,
-    /// Its links, by their places.
+    /// The indexes of the family's links.
     links: BTreeSet<usize>,
 }
 

@@ -1,6 +1,7 @@
 //! Finds the joins that no record needs any more, such as that of a database after the text of its script is known.
 //!
-//! Only an operator removes them, because the records may have gaps (INVARIANT J-1). Rules by hand are never named.
+//! Only an operator removes them, because the records may have gaps (INVARIANT J-1). Rules that are not joins
+//! are never reported.
 //!
 //! Pure. Bounds: one search for each join of a whole database.
 
@@ -19,7 +20,7 @@ pub struct NeedlessRule {
     pub replacements: Vec<PlacementRule>,
 }
 
-/// The needless ones among rules that keep all records together. They can be removed in this order.
+/// The needless joins among rules that keep all records together. They can be removed in this order.
 #[must_use]
 pub fn needless_rules(current: &[PlacementRule], evidence: Evidence<'_>) -> Vec<NeedlessRule> {
     let mut search = Search::new(current, evidence);
@@ -46,7 +47,8 @@ impl Search<'_> {
         self.rules.iter().position(|known| known == rule)
     }
 
-    /// Replaces the join of a database by the narrower ones that the links need, and returns these. `None`: it is needed.
+    /// Replaces the join of a database by the narrower ones that the links need, and returns them. `None` if
+    /// the wide join is needed.
     fn replace_by_narrower(&mut self, wide: &PlacementRule) -> Option<Vec<PlacementRule>> {
         let others = without(&self.rules, self.place_of(wide)?);
         let mut narrower = Search { rules: others.clone(), kept: others.len(), ..self.clone() };
@@ -60,7 +62,8 @@ impl Search<'_> {
         Some(replacements)
     }
 
-    /// Removes a narrow join if no link uses it. One that a join of a database only hides stays, so that its keys can be spread.
+    /// Removes a narrow join if no link uses it. A join that is only hidden by the join of a database stays,
+    /// so that its keys can be spread.
     fn remove_if_unused(&mut self, narrow: &PlacementRule) -> bool {
         let Some(place) = self.place_of(narrow) else { return false };
         let others = without(&self.rules, place);

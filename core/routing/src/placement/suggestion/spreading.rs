@@ -1,4 +1,5 @@
-//! The prefixes that an operator takes out of joins. No sample can prove that no script uses them, so the search never does that.
+//! The prefixes that an operator takes out of joins. No sample can prove that no script uses them, so the
+//! search never spreads a prefix by itself.
 //!
 //! Bounds: the first words of each key, and [`OFFERS_MAX`] prefixes.
 
@@ -14,7 +15,7 @@ use crate::placement::{PlacementRule, RuleError, UseKind, escaped};
 /// Fewer keys of the sample than this, or than a hundredth of all, are not worth a decision.
 const KEYS_MIN: usize = 20;
 
-/// With fewer, they are spread already.
+/// With fewer keys per slot, a prefix counts as spread already.
 const KEYS_PER_SLOT_MIN: usize = 16;
 
 const OFFERS_MAX: usize = 12;
@@ -22,7 +23,7 @@ const OFFERS_MAX: usize = 12;
 /// The keys of the sample with one prefix.
 #[derive(Default)]
 struct Crowd {
-    /// What they would hash without the join.
+    /// The bytes that the keys would hash without the join.
     names: BTreeSet<Vec<u8>>,
     slots: BTreeSet<SlotId>,
     weight: u64,
@@ -40,7 +41,8 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Some rules with a further prefix spread. This decides both what is offered and what is accepted.
+    /// Returns `rules` with one more prefix left spread, unless that separates a link. This decides both what
+    /// is offered and what is accepted.
     fn check_spread(
         &self,
         rules: &[PlacementRule],
@@ -71,13 +73,13 @@ impl Search<'_> {
     pub(super) fn spreadable(&self) -> Vec<(Vec<u8>, u64)> {
         let placement = placed(&self.rules);
         let mut all = BTreeMap::<Vec<u8>, Crowd>::new();
-        let is_open = Vec::from_iter(
+        let spreadable_joins = Vec::from_iter(
             self.rules.iter().filter(|rule| rule.is_join() && self.framework_of(rule).is_none()),
         );
         for key in self.stored {
             let slot = placement.of(key.database).slot_of(&key.name);
             placement.of(key.database).trace(&key.name, |rule, bytes| {
-                if !is_open.contains(&rule) {
+                if !spreadable_joins.contains(&rule) {
                     return;
                 }
                 for prefix in prefixes_of(bytes, rule.beginning().len()) {

@@ -12,7 +12,7 @@ use crate::placement::shape::{
 };
 use crate::placement::{KeyLink, Placement, PlacementRule, UseKind};
 
-/// With more namespaces than this, they are probably ids.
+/// If there are more namespaces than this, they are probably ids.
 const NAMESPACES_MAX: usize = 24;
 
 /// If more rules than this were needed only once each, the next request probably needs another one.
@@ -21,7 +21,7 @@ pub(super) const SINGLE_USE_RULES_MAX: usize = 7;
 /// A word that was used less often may be an id that has not varied yet.
 const NAME_CALLS_MIN: u64 = 4;
 
-/// A longer word is no name.
+/// A longer word does not count as a name.
 const NAME_BYTES_MAX: usize = 64;
 
 /// Whether a word has digits, small letters and capital letters.
@@ -45,7 +45,7 @@ struct Zone {
     rule: PlacementRule,
     /// The bytes that the keys of the zone hash already.
     tag: Option<Vec<u8>>,
-    /// A rule gives them that tag.
+    /// Whether a rule gives the keys their `tag`.
     is_ruled: bool,
 }
 
@@ -115,9 +115,9 @@ impl Search<'_> {
                 let sum = calls.entry(name_of(&shape.head).to_vec()).or_default();
                 *sum = sum.saturating_add(link.calls);
             }
-            rests(&link.shapes).map(|rests| {
-                shared.entry(rests).or_default().insert(name_of(&link.shapes[0].head).to_vec())
-            });
+            if let Some(rests) = rests(&link.shapes) {
+                shared.entry(rests).or_default().insert(name_of(&link.shapes[0].head).to_vec());
+            }
         }
         let stored = BTreeSet::from_iter(self.stored.iter().map(|key| name_of(&key.name)));
         let is_id = |(word, count): &(&Vec<u8>, &u64)| {
