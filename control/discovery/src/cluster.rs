@@ -40,13 +40,13 @@ use self::checks::Checks;
 use self::nodes::Group;
 use self::reads::Readers;
 
-/// The limit for the answers of one node.
+/// The time limit for all answers of one node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The least time between two queries.
+/// The minimum time between two queries.
 const QUERY_PERIOD_MIN: Duration = Duration::from_millis(500);
 
-/// The time between two queries without a reason.
+/// The time between two queries if nothing triggers one earlier.
 const QUERY_PERIOD: Duration = Duration::from_secs(10);
 
 /// The time until the next query after one without an answer, and while slots have no owner.
@@ -61,13 +61,13 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// A cluster whose nodes have not answered for this long may be replaced by one with a lower epoch.
 const GONE_AFTER: Duration = Duration::from_mins(2);
 
-/// The limit for a reply. The description of a thousand nodes has less than 1 MB.
+/// The maximum size of a reply. The description of a thousand nodes has less than 1 MB.
 const REPLY_BYTES_MAX: usize = 16 << 20;
 
 /// What a node knows about its cluster.
 struct View {
     groups: Vec<Group>,
-    /// Increases with every change. A node that lags behind has a lower one.
+    /// Increases with every change. A node that lags behind has a lower epoch.
     epoch: i64,
 }
 
@@ -90,9 +90,9 @@ struct Query {
     known: Vec<BackendAddr>,
     /// The primaries with slots in the last accepted view.
     primaries: Vec<BackendAddr>,
-    /// `None` before the first one.
+    /// The epoch of the last accepted view. `None` before a view is accepted.
     epoch: Option<i64>,
-    /// When that view was accepted.
+    /// When the last view was accepted.
     accepted: Instant,
     log: Logger,
 }
@@ -144,7 +144,8 @@ impl ClusterWatch {
                         period = RETRY_PERIOD;
                     }
                     apply(&topology, changes, &query).await;
-                    // ORDER: otherwise subscribers would count both primaries of a failover for its slots.
+                    // ORDER: the primaries are published after the slots are applied. Otherwise subscribers
+                    // would count both primaries of a failover for its slots.
                     let by_id = groups
                         .iter()
                         .filter_map(|group| group.id.clone().zip(group.primary.clone()));
@@ -234,7 +235,7 @@ impl Query {
                 Err(error) => {
                     warn!(self.log, "node of the cluster does not answer"; "backend" => %addr,
                         "error" => %error);
-                    // The next query begins with another one.
+                    // The next query begins with another node.
                     let position = self.known.iter().position(|known| *known == addr);
                     if let Some(position) = position {
                         let last = self.known.remove(position);
@@ -282,7 +283,8 @@ impl Query {
         view.groups
     }
 
-    /// Returns the newest view of the primaries in `older`, if most of them answer: it is not that of an isolated node.
+    /// Returns the newest view of the primaries in `older`, if most of them answer. The majority ensures that
+    /// the view does not come from an isolated node.
     async fn ask_majority(&self, older: &View) -> Option<View> {
         let mut views = Vec::new();
         for addr in older.primaries() {
@@ -301,7 +303,7 @@ impl Query {
         let info = info.as_str().unwrap_or_default();
         let field = |name| info_field(info, name).unwrap_or_default();
         let epoch = field("cluster_current_epoch").parse().unwrap_or(0);
-        let has_others =
+        let is_in_cluster =
             field("cluster_known_nodes") != "1" || field("cluster_slots_assigned") != "0";
         let groups = client.request(&[b"CLUSTER", b"SHARDS"]).await?;
         let slots = client.execute(&[b"CLUSTER", b"SLOTS"]).await?;
@@ -310,12 +312,12 @@ impl Query {
             Value::Error(_) => nodes::from_slots(&slots, addr),
             groups => nodes::from_groups(&groups, &slots, addr),
         };
-        if has_others && self.settings.cluster_databases.get().is_none() {
+        if is_in_cluster && self.settings.cluster_databases.get().is_none() {
             let limit = self.settings.config.backend_number_databases;
             let databases = count_databases(&mut client, limit).await?;
             self.settings.cluster_databases.get_or_init(|| databases);
         }
-        if !has_others {
+        if !is_in_cluster {
             return Ok(None);
         }
         Ok(groups.map(|groups| View { groups, epoch }))

@@ -13,7 +13,7 @@ use coordinator::{Coordinator, CoordinatorError, Kind, Timeouts, connect};
 /// The number of alarms that a report contains. More are only counted.
 pub const ALARMS_REPORTED_MAX: usize = 64;
 
-/// Calls may fail for so long before that is an alarm, because a coordinator may restart.
+/// How long calls may fail before an alarm is raised. The delay is needed because a coordinator may restart.
 pub(crate) const ALARM_DELAY: Duration = Duration::from_secs(5);
 
 /// A session that is being opened.
@@ -102,13 +102,13 @@ impl Contact {
 /// The state of the proxy in the product.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembershipState {
-    /// It is not registered: it has not started, or has no session.
+    /// The proxy is not registered: it has not started, or has no session.
     Unregistered,
-    /// It is registered and waits until the dashboard puts it online.
+    /// The proxy is registered and waits until the dashboard puts it online.
     Waiting,
-    /// It serves clients.
+    /// The proxy serves clients.
     Online,
-    /// It is shutting down.
+    /// The proxy is shutting down.
     Leaving,
 }
 
@@ -128,13 +128,13 @@ impl MembershipState {
 /// An action and its answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActionReport {
-    /// The name of its node.
+    /// The name of the action's node.
     pub sequence: String,
-    /// Its type as stored in the coordinator, such as `slot_migrate`.
+    /// The action's type as stored in the coordinator, such as `slot_migrate`.
     pub kind: &'static str,
-    /// When the proxy first saw it.
+    /// When the proxy first saw the action.
     pub seen: SystemTime,
-    /// The time until the proxy answered it; `None` if it has not.
+    /// The time until the proxy answered the action; `None` if it has not answered yet.
     pub answered_after: Option<Duration>,
 }
 

@@ -73,7 +73,7 @@ fn kind_of(name: &str) -> Result<Kind, JodisError> {
     }
 }
 
-/// How long the registration waits for that of the new process.
+/// How long this process waits until the process that replaces it has registered.
 const REPLACED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the node stays.
@@ -147,8 +147,8 @@ impl JodisRegistration {
         self.stay.closed().await;
     }
 
-    /// From now on, the process that replaces this one may replace the node. The future waits until it has, so
-    /// that clients always find one. There is a time limit.
+    /// From now on, the process that replaces this one may replace the node. The future waits until the node
+    /// is replaced, so that clients always find a node, but at most for `REPLACED_TIMEOUT`.
     pub fn replaced(&self) -> impl Future<Output = ()> {
         self.stay.send_replace(Stay::Replaced);
         async {

@@ -14,15 +14,17 @@
 //!
 //! A proxy gives its lease up while the first node has the data [`DISMISSAL`]: nobody reaches it, and it blocks a failover.
 //!
-//! While the coordinator does not answer, a majority of the dashboards extends the lease (`lease/grants.rs`). Before it
-//! counts as revoked, the leader checks that they do not (docs/internals/decisions/0016).
+//! While the coordinator does not answer, a majority of the dashboards extends the lease (`lease/grants.rs`).
+//! Before it counts as revoked, the leader checks that they no longer extend it
+//! (docs/internals/decisions/0016).
 //!
 //! Without an order of a dashboard, the proxy has no lease and needs no coordinator.
 //!
 //! Invariants:
 //! E-1 without a grant, the workers send no requests after the session has ended by the clock of this process, which is
 //!     never later than in the coordinator (C-1 in `control/coordinator/src/session.rs`, R-4 in `worker/lease.rs`).
-//! E-2 a session is only given up after the lease has stopped relying on it.
+//! E-2 a session is only given up after the lease has stopped relying on it. Otherwise a dashboard could
+//!     promote a replica while the workers still write to the old primary.
 //!
 //! Supervision: one task, which runs as long as the proxy.
 //!
@@ -61,7 +63,7 @@ const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const DISMISSED: &str =
     "the lease was given up for a failover, because the dashboards cannot connect to this proxy";
 
-/// The most dashboards that a proxy asks.
+/// The maximum number of dashboards that a proxy asks.
 const DASHBOARDS_MAX: usize = 64;
 
 /// Where a proxy gets its lease.
@@ -69,9 +71,9 @@ const DASHBOARDS_MAX: usize = 64;
 pub struct LeaseTerms {
     /// The coordinator.
     pub source: LeaseSource,
-    /// The dashboards that extend it.
+    /// The dashboards that extend the lease.
     pub grantors: Option<Grantors>,
-    /// The end of their last grant, for the process that replaces this one.
+    /// The end of the dashboards' last grant, for the process that replaces this one.
     pub granted_until: Option<Instant>,
 }
 
@@ -80,7 +82,7 @@ pub struct LeaseTerms {
 pub struct LeaseSource {
     /// The kind of the coordinator.
     pub kind: Kind,
-    /// Its addresses.
+    /// The coordinator's addresses.
     pub addrs: String,
     /// The node below which the lease is created.
     pub directory: NodePath,
@@ -110,7 +112,7 @@ impl LeaseTerms {
         Ok(Self { source, grantors: form.grantors.clone(), granted_until: None })
     }
 
-    /// Their JSON form.
+    /// The JSON form of these terms.
     #[must_use]
     pub fn form(&self) -> LeaseForm {
         let LeaseSource { kind, addrs, directory, session_timeout } = &self.source;
@@ -129,7 +131,7 @@ impl LeaseTerms {
 enum Order {
     /// The proxy needs no lease.
     Free,
-    /// It needs one.
+    /// The proxy needs a lease from this coordinator.
     Hold(LeaseSource),
     /// The proxy stops.
     Leave,
@@ -138,13 +140,14 @@ enum Order {
 /// The state of the lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseState {
-    /// None is needed.
+    /// The proxy needs no lease.
     Free,
-    /// The proxy needs one and has none, with the reason. If it has had one, it sends no requests.
+    /// The proxy needs a lease and has none, for this reason. If it has had a lease before, it sends no
+    /// requests.
     Missing(String),
-    /// The proxy has one.
+    /// The proxy has a lease.
     Held,
-    /// It has no session, and the dashboards extend its lease.
+    /// The proxy has no session, and the dashboards extend its lease.
     Granted,
     /// The proxy has stopped.
     Ended,
@@ -158,7 +161,8 @@ pub struct ProxyLease {
 }
 
 impl ProxyLease {
-    /// Starts the task. `terms`: those of the process that this one replaces; it sends no requests without a lease.
+    /// Starts the task. `terms` are inherited from the process that this one replaces. With such terms, the
+    /// proxy sends no requests without a lease.
     #[must_use]
     pub fn start(shared: &Arc<Shared>, terms: Option<LeaseTerms>, log: Logger) -> Self {
         let tenure = Arc::new(Tenure::new(Arc::clone(shared), log.clone()));
@@ -193,7 +197,7 @@ impl ProxyLease {
     /// From now on, the proxy needs a lease. Returns when it has one, and asks no other dashboards than these.
     ///
     /// # Errors
-    /// The reason why it has none yet. It still tries to get one.
+    /// The reason why the proxy has no lease yet. The proxy still tries to get one.
     pub async fn hold(&self, terms: LeaseTerms, limit: Duration) -> Result<(), String> {
         let order = Order::Hold(terms.source);
         self.order.send_if_modified(|old| {
@@ -229,7 +233,7 @@ impl ProxyLease {
         });
     }
 
-    /// Gives the lease up, after the last request. The proxy sends no more.
+    /// Gives the lease up, after the last request. The proxy sends no further requests.
     pub async fn leave(&self) {
         self.order.send_replace(Order::Leave);
         let mut state = self.tenure.states.subscribe();

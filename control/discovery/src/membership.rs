@@ -22,7 +22,7 @@
 //! * L-1 to L-3: see `task`. W-1 and W-2: see `registration`.
 //! * an action is answered only after its slots have been filled and drained, or while no slot is
 //!   served, and only if it names this process or a dead predecessor (`execution`, `incarnations`).
-//! * invalid nodes change no route (`routes`).
+//! * invalid nodes of a slot or a group in the coordinator change no route (`routes`).
 //! * a migration begins only with an action about the slot (`filling`).
 
 mod actions;
@@ -61,7 +61,7 @@ use self::status::MembershipStatus;
 use self::task::MembershipTask;
 use crate::coordination::{Connect, CoordinatorStatus, connect_by, kind_of};
 
-/// The key space of these products.
+/// The key space of Codis and RebornDB products.
 const KEY_SPACE: KeySpace = KeySpace::Codis;
 
 /// The limit for leaving the product, including a last attempt to connect.

@@ -27,10 +27,10 @@ use super::{ANSWER_TIMEOUT, REPLY_BYTES_MAX};
 const NEAR_FACTOR: u32 = 2;
 const NEAR_MARGIN: Duration = Duration::from_micros(100);
 
-/// A near node stays so up to this multiple of the limit, so that slots do not change all the time.
+/// A near node stays near up to this multiple of the limit, so that slots do not change all the time.
 const STAY_FACTOR: u32 = 2;
 
-/// The part of a new measurement in the latency is one of this number.
+/// The latency is a moving average, in which a new measurement has the weight `1 / LATENCY_WEIGHT`.
 const LATENCY_WEIGHT: u32 = 8;
 
 /// Replaces [`LATENCY_WEIGHT`] for a measurement below the latency. A single slow answer, such as
@@ -51,7 +51,8 @@ struct Node {
     client: Option<RedisClient>,
     latency: Option<Duration>,
     is_near: bool,
-    /// The slots that it is giving to, or getting from, another node. `None` if the last check has failed.
+    /// The slots that the node is giving to, or getting from, another node. `None` if the last check has
+    /// failed.
     migrating: Option<Vec<SlotId>>,
 }
 
@@ -65,7 +66,7 @@ impl Checks {
         }
     }
 
-    /// Checks all nodes, and returns those that serve reads.
+    /// Checks all nodes, and returns the nodes that serve reads.
     pub(super) async fn run(&mut self, groups: &[Group]) -> Readers {
         self.replicas.follow(&self.shared, groups);
         let mut running = JoinSet::new();

@@ -17,11 +17,11 @@ use super::reads::Readers;
 /// A primary with its replicas and its ranges of slots.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Group {
-    /// `None` if its address is unknown.
+    /// The address of the primary. `None` if it is unknown.
     pub primary: Option<BackendAddr>,
     /// The id of the primary.
     pub id: Option<String>,
-    /// Only those that are online.
+    /// The replicas that are online.
     pub replicas: Vec<BackendAddr>,
     /// The first and the last slot of each range.
     pub ranges: Vec<(SlotId, SlotId)>,
@@ -29,7 +29,7 @@ pub struct Group {
     pub zones: BTreeMap<BackendAddr, String>,
 }
 
-/// Ranges of slots, each with its first and its last one.
+/// Ranges of slots, each with its first and its last slot.
 type Ranges = Vec<(SlotId, SlotId)>;
 
 /// Reads the replies to CLUSTER SHARDS and CLUSTER SLOTS. `asked` is the node that has sent them. `None` if one
@@ -57,7 +57,8 @@ fn are_ports_unique(groups: &[Value], asked: &BackendAddr) -> bool {
     })
 }
 
-/// The port of a node for connections like that to `asked`. Behind a tunnel, a node does not know that they have TLS.
+/// The port of a node for a connection of the same kind as that to `asked`. Behind a tunnel, a node does not
+/// know that the connection uses TLS.
 fn port_of(node: &Value, asked: &BackendAddr) -> Option<i64> {
     let port = |name| field(node, name).and_then(Value::as_integer).filter(|port| *port > 0);
     if let Some(tls_port) = port("tls-port")
@@ -77,7 +78,7 @@ struct SlotsEntry<'v> {
 }
 
 impl<'v> SlotsEntry<'v> {
-    /// `None` if the entry or one of its nodes is no array.
+    /// `None` if the entry or one of its nodes is not an array.
     fn read(entry: &'v Value) -> Option<Self> {
         let [first, last, nodes @ ..] = entry.as_array()? else { return None };
         let nodes = nodes.iter().map(Value::as_array).collect::<Option<_>>()?;
@@ -145,7 +146,7 @@ fn range_of(first: &Value, last: &Value) -> Option<(SlotId, SlotId)> {
     Some((slot(first)?, slot(last)?)).filter(|(first, last)| first <= last)
 }
 
-/// Reads the reply to CLUSTER SLOTS alone, as [`from_groups`].
+/// Like [`from_groups`], but reads only the reply to CLUSTER SLOTS.
 #[must_use]
 pub fn from_slots(reply: &Value, asked: &BackendAddr) -> Option<Vec<Group>> {
     let mut groups: BTreeMap<BackendAddr, Group> = BTreeMap::new();
@@ -166,8 +167,8 @@ pub fn from_slots(reply: &Value, asked: &BackendAddr) -> Option<Vec<Group>> {
     Some(groups.into_values().collect())
 }
 
-/// The slots with a migration mark, as `[93->-ID]`, in the reply to CLUSTER NODES. Each node only shows
-/// those of itself.
+/// The slots with a migration mark, as `[93->-ID]`, in the reply to CLUSTER NODES. Each node only shows its
+/// own marks.
 #[must_use]
 pub fn migrating(nodes: &str) -> Vec<SlotId> {
     let marks = nodes.split_ascii_whitespace().filter_map(|word| word.strip_prefix('['));
@@ -205,7 +206,7 @@ fn field<'v>(value: &'v Value, name: &str) -> Option<&'v Value> {
     }
 }
 
-/// Whether a node has given its host. Otherwise it is the one that was asked.
+/// Whether a node has given its host. If not, it has the host of the node that was asked.
 fn is_host(host: &str) -> bool {
     !host.is_empty() && host != "?"
 }

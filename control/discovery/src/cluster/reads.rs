@@ -43,9 +43,9 @@ impl Readers {
 /// What the checks know about a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Suitability {
-    /// It answers, and is connected to its primary.
+    /// The node answers, and is connected to its primary.
     pub(super) is_usable: bool,
-    /// It is one of the nodes with the lowest latency.
+    /// The node is among those with the lowest latency.
     pub(super) is_near: bool,
 }
 

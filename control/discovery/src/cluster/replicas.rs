@@ -23,13 +23,14 @@ use tokio::time::{Instant, sleep};
 use super::nodes::Group;
 use super::{ANSWER_TIMEOUT, CHECK_PERIOD, REPLY_BYTES_MAX};
 
-/// The most offsets of a primary that are kept.
+/// The maximum number of offsets of a primary that are kept.
 const OFFSETS_MAX: usize = 3600;
 
-/// The checks during `replica_lag_max`. While clients write, a lease may only be extended by the check after the next one.
+/// The number of checks during `replica_lag_max`. While clients write, a lease may only be extended by the
+/// check after the next one.
 const CHECKS_PER_LAG: u32 = 4;
 
-/// The least time between two checks.
+/// The minimum time between two checks.
 const CHECK_PERIOD_MIN: Duration = Duration::from_millis(25);
 
 /// The watches, by replica.
@@ -120,7 +121,8 @@ struct Node {
 }
 
 impl Node {
-    /// Its replication offset. `None`: it does not answer, or is a replica without a connection to its primary.
+    /// The node's replication offset. `None` if the node does not answer, or is a replica without a
+    /// connection to its primary.
     async fn offset(&mut self, settings: &Settings) -> Option<u64> {
         offset_of(&within(ANSWER_TIMEOUT, self.replication(settings)).await.ok()?)
     }

@@ -22,7 +22,7 @@ pub(super) struct Resharding {
 }
 
 impl Resharding {
-    /// For a primary that is seen for the first time.
+    /// The state of a primary that is seen for the first time.
     pub(super) fn new(ranges: &[(SlotId, SlotId)]) -> Self {
         Self { ranges: ranges.to_vec(), migrating: Vec::new(), changed: None }
     }

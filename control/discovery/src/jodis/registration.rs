@@ -14,14 +14,15 @@
 //! node. The other one raises an alarm and registers again when the node is deleted.
 //!
 //! Bounds: repeated attempts have delays (`retry_delay`), so there is at most one connection and one change
-//! every few seconds. [`LEAVE_TIMEOUT`].
+//! every few seconds. Leaving takes at most [`LEAVE_TIMEOUT`].
 //!
 //! Invariants:
 //!
-//! * J-1: the node exists only between the start of the proxy and its shutdown, or until it is drained, as
-//!   long as the coordinator is reachable.
-//! * J-2: the node is created with all its data.
-//! * J-3: this process replaces the node of a live proxy at most once.
+//! * J-1: the proxy's Jodis node exists only between the start of the proxy and its shutdown, or until it is
+//!   drained, as long as the coordinator is reachable.
+//! * J-2: the proxy's Jodis node is created with all its data, because clients read it immediately.
+//! * J-3: this process replaces the Jodis node of a live proxy at most once, so that two proxies with the
+//!   same token do not replace each other's node forever.
 
 use std::cell::Cell;
 use std::sync::Arc;

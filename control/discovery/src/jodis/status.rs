@@ -34,7 +34,7 @@ impl Trouble {
         }
     }
 
-    /// What to do about it.
+    /// What an operator can do about this trouble.
     fn hint(self) -> &'static str {
         match self {
             Self::Unreachable => "check `jodis_addr` and the coordinator",

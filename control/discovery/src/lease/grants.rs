@@ -12,10 +12,10 @@ use tokio::time::{Instant, sleep};
 use super::EXTENSION_PERIOD;
 use super::tenure::Tenure;
 
-/// The timeout for a connection. That of the whole request is usually shorter.
+/// The timeout for a connection. The timeout of the whole request is usually shorter.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Runs until it is dropped.
+/// Asks the dashboards for a grant whenever the lease needs one. Runs until the future is dropped.
 pub(super) async fn extend(tenure: &Tenure) {
     let mut http = None;
     loop {

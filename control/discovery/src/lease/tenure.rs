@@ -1,6 +1,6 @@
 //! The end of a lease: the later one of its session and of the last grant of the dashboards.
 //!
-//! The task of the lease and the admin server change it, on different threads.
+//! The task of the lease and the admin server both change this state, on different threads.
 //!
 //! Invariants:
 //! E-3 a grant only extends a lease that has not ended. After its end, only the coordinator gives a new one.
@@ -60,7 +60,7 @@ impl Parts {
 }
 
 impl Tenure {
-    /// Without a lease. It does not stop the workers yet.
+    /// Starts without a lease, but does not stop the workers yet.
     pub(super) fn new(shared: Arc<Shared>, log: Logger) -> Self {
         Self { shared, parts: Mutex::default(), states: watch::Sender::new(LeaseState::Free), log }
     }
@@ -101,7 +101,8 @@ impl Tenure {
         Ok(true)
     }
 
-    /// The session has the node (INVARIANT E-1).
+    /// Records that the session holds the lease's node, and extends the lease to the session's expiry
+    /// (INVARIANT E-1).
     pub(super) fn note_session(&self, session: &SessionEvents) {
         let mut parts = self.parts();
         parts.session = Some((session.expiry(), session.timeout()));
@@ -109,7 +110,7 @@ impl Tenure {
         self.publish(&parts);
     }
 
-    /// The session is about to be given up (INVARIANT E-2).
+    /// Stops relying on the session, which is about to be given up (INVARIANT E-2).
     pub(super) fn end_session(&self) {
         let mut parts = self.parts();
         parts.session = None;
@@ -140,8 +141,8 @@ impl Tenure {
         }
     }
 
-    /// The dashboards, if the lease needs them. While heartbeats are answered, it does not: so the lease of a proxy that
-    /// dies ends with its session.
+    /// The dashboards, if the lease needs them. It does not need them while the coordinator answers
+    /// heartbeats, so the lease of a proxy that dies ends with its session.
     pub(super) fn needed_grantors(&self) -> Option<Grantors> {
         let parts = self.parts();
         let is_late = |(expiry, timeout)| Instant::now() + timeout / 2 >= expiry;
@@ -149,7 +150,8 @@ impl Tenure {
         if is_needed { parts.grantors.clone() } else { None }
     }
 
-    /// A majority of these dashboards has confirmed requests that were sent at this time.
+    /// Extends the lease, because a majority of these dashboards has confirmed requests that were sent at
+    /// `sent`.
     pub(super) fn note_grant(&self, grantors: &Grantors, sent: Instant) {
         let mut parts = self.parts();
         // INVARIANT E-3, E-4.

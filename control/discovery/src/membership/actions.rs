@@ -23,7 +23,7 @@ use super::routes::Groups;
 /// The slots that an action may have changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// None.
+    /// No slots.
     Nothing,
     /// The slots in this range.
     Slots(RangeInclusive<u16>),
@@ -83,13 +83,13 @@ pub(super) fn kind_of(event: &ActionEvent) -> &'static str {
 /// An action that has not taken effect.
 #[derive(Clone, Debug)]
 pub(super) struct WaitingAction {
-    /// The name of its node.
+    /// The name of the action's node.
     pub(super) name: String,
     pub(super) scope: Scope,
     pub(super) kind: &'static str,
     pub(super) seen: SystemTime,
     pub(super) since: Instant,
-    /// The process that has to answer it.
+    /// The process that has to answer the action.
     pub(super) addressee: Addressee,
 }
 
@@ -102,7 +102,8 @@ impl WaitingAction {
         Self { name, scope, kind, seen, since, addressee: Addressee::This }
     }
 
-    /// Whether it may be answered: servers have executed the requests of a dead predecessor.
+    /// Whether the action may be answered. An action for a dead predecessor waits until the servers have had
+    /// time to execute that process's requests.
     pub(super) fn is_answerable(&self) -> bool {
         self.addressee == Addressee::This || self.since.elapsed() >= DRAIN_DELAY
     }
@@ -128,7 +129,7 @@ impl Actions {
         newest.split_off(newest.len().saturating_sub(count))
     }
 
-    /// The new actions of a listing, in order. They remain new.
+    /// The new actions of a listing, in order. They are not marked as known.
     pub(super) fn unseen(&self, names: &[String]) -> Vec<(Sequence, String)> {
         in_order(names.iter().filter(|name| !self.known.contains(*name)))
     }

@@ -71,7 +71,9 @@ impl MemberSlots {
         session: &Session,
         mut slots: BTreeSet<SlotId>,
     ) -> BTreeMap<SlotId, SlotStatus> {
-        let names = session.retry_until_ok(async |c| c.list(&self.paths.actions()).await).await;
+        let names = session
+            .retry_until_ok(async |coordinator| coordinator.list(&self.paths.actions()).await)
+            .await;
         let newest = Actions::newest(&names.unwrap_or_default(), HISTORY_MAX);
         let mut last = BTreeMap::new();
         for batch in newest.rchunks(BATCH_MAX) {

@@ -1,10 +1,9 @@
 //! Compares the slots' nodes with the routes that are in use.
 //!
-//! They differ only during an operation, because a dashboard writes the nodes first and then publishes the
-//! action. If the action fails, or a proxy had no session, the proxies of a product can keep using
-//! different servers. This proxy does not change its routes in that case, because the other proxies may
-//! use the same ones. An alarm names the slots and both addresses until the dashboard repeats the
-//! operation.
+//! Nodes and routes differ only during an operation, because a dashboard writes the nodes first and then
+//! publishes the action. If the action fails, or a proxy had no session, the proxies of a product can keep
+//! using different servers. This proxy does not change its routes in that case, because the other proxies may
+//! use the same ones. An alarm names the slots and both addresses until the dashboard repeats the operation.
 //!
 //! Bounds: all slots are read every [`PERIOD`]. If some differ, they are read again after
 //! [`CONFIRM_DELAY`]; only a difference that was found twice is an alarm.
@@ -73,8 +72,11 @@ impl MemberSlots {
             return;
         }
         let paths = self.paths.clone();
-        let all =
-            session.retry_until_ok(async |c| read_slots(c, &paths, KEY_SPACE.slots()).await).await;
+        let all = session
+            .retry_until_ok(async |coordinator| {
+                read_slots(coordinator, &paths, KEY_SPACE.slots()).await
+            })
+            .await;
         let Some(table) = self.table().await else { return };
         let mut found = BTreeMap::new();
         for reading in all {

@@ -39,7 +39,7 @@ const READ_DELAY_MIN: Duration = Duration::from_millis(250);
 /// The longest delay before unsettled slots are read again.
 const READ_DELAY_MAX: Duration = Duration::from_secs(4);
 
-/// The longest such delay while requests or a dashboard wait.
+/// The longest delay before unsettled slots are read again while requests or a dashboard wait.
 const URGENT_READ_DELAY_MAX: Duration = Duration::from_secs(1);
 
 impl MembershipTask {

@@ -10,8 +10,9 @@
 //! is not online is enough), the node says `migrate` and every proxy still uses the source. A proxy that
 //! followed the node would move keys away from the others, and writes would be lost.
 //!
-//! Invariant A-3: a migration begins only with an action about the slot. A proxy that goes online searches
-//! for the last action (`announced`).
+//! Invariant A-3: a migration begins only with an action about the slot. Otherwise one proxy could move keys
+//! away from the others, and writes would be lost. A proxy that goes online searches for the last action
+//! (`announced`).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -45,7 +46,9 @@ impl MemberSlots {
         loop {
             let paths = self.paths.clone();
             let all = session
-                .retry_until_ok(async |c| read_slots(c, &paths, KEY_SPACE.slots()).await)
+                .retry_until_ok(async |coordinator| {
+                    read_slots(coordinator, &paths, KEY_SPACE.slots()).await
+                })
                 .await;
             let all = self.as_announced(session, all).await;
             match self.apply(all, Reason::GoingOnline).await {
@@ -80,7 +83,7 @@ impl MemberSlots {
         }
     }
 
-    /// Reads slots, and fills those that have changed. There are actions about the `ordered` ones. Returns
+    /// Reads slots, and fills those that have changed. `ordered` has the slots that an action names. Returns
     /// whether any slot was filled.
     pub(super) async fn update(
         &mut self,
@@ -90,7 +93,9 @@ impl MemberSlots {
     ) -> Result<bool, ()> {
         let paths = self.paths.clone();
         let readings = session
-            .retry_until_ok(async |c| read_slots(c, &paths, slots.iter().copied()).await)
+            .retry_until_ok(async |coordinator| {
+                read_slots(coordinator, &paths, slots.iter().copied()).await
+            })
             .await;
         self.apply(readings, Reason::Actions(ordered)).await
     }

@@ -46,7 +46,11 @@ impl MembershipTask {
                     continue;
                 };
                 let Ok(path) = self.answer_path(&name, &addressee) else { continue };
-                if session.retry_until_ok(async |c| c.read(&path).await).await.is_some() {
+                if session
+                    .retry_until_ok(async |coordinator| coordinator.read(&path).await)
+                    .await
+                    .is_some()
+                {
                     // The predecessor has answered. An announcement still applies to the slot.
                     self.slots.hold_announced(&WaitingAction::new(name, &action));
                 } else {

@@ -14,7 +14,8 @@
 //! Invariants:
 //!
 //! * W-1: the node of a proxy that may be alive is never changed.
-//! * W-2: a proxy that finds another one at its address gives up before it touches the fence.
+//! * W-2: a proxy that finds another one at its address gives up before it touches the fence. Otherwise it
+//!   could delete the fence that protects the other proxy's routes.
 
 use std::time::Duration;
 
@@ -44,7 +45,11 @@ impl MembershipTask {
     /// Creates the proxy's node and then its fence.
     pub(super) async fn register(&mut self, session: &Session, me: &Proxy) -> Result<(), End> {
         let path = self.node_path.clone();
-        session.retry_until_ok(async |c| c.create_directory(&self.paths.proxies()).await).await;
+        session
+            .retry_until_ok(async |coordinator| {
+                coordinator.create_directory(&self.paths.proxies()).await
+            })
+            .await;
         let expiry = session.coordinator.session().timeout() * 2 + EXPIRY_MARGIN;
         let deadline = Instant::now() + expiry;
         loop {
@@ -67,7 +72,8 @@ impl MembershipTask {
                     continue;
                 }
             }
-            let node = session.retry_until_ok(async |c| c.read(&path).await).await;
+            let node =
+                session.retry_until_ok(async |coordinator| coordinator.read(&path).await).await;
             let Some(node) = node.filter(|node| node.stat.is_ours) else { continue };
             // Two proxies that register at the same time see each other here. The later one gives up
             // (W-2).
@@ -88,12 +94,17 @@ impl MembershipTask {
     /// Creates the fence if it does not exist.
     pub(super) async fn create_fence(&mut self, session: &Session, me: &Proxy) {
         let fence = self.fence_path.clone();
-        session.retry_until_ok(async |c| c.create_directory(&self.paths.fences()).await).await;
+        session
+            .retry_until_ok(async |coordinator| {
+                coordinator.create_directory(&self.paths.fences()).await
+            })
+            .await;
         // From now on the fence may exist, even if the call fails.
         let had_fence = std::mem::replace(&mut self.has_fence, true);
         session
-            .retry_until_ok(async |c| {
-                match c.create(&fence, "", Lifetime::Persistent, Permissions::File).await {
+            .retry_until_ok(async |coordinator| {
+                match coordinator.create(&fence, "", Lifetime::Persistent, Permissions::File).await
+                {
                     Err(CoordinatorError::NodeExists { .. }) => {
                         if !had_fence {
                             info!(self.deps.log, "a fence of an earlier run exists, it is ours now";
@@ -114,10 +125,13 @@ impl MembershipTask {
         me: &Proxy,
         before: Option<i64>,
     ) -> Option<Conflict> {
-        let names = session.retry_until_ok(async |c| c.list(&self.paths.proxies()).await).await;
+        let names = session
+            .retry_until_ok(async |coordinator| coordinator.list(&self.paths.proxies()).await)
+            .await;
         for name in names.unwrap_or_default() {
             let Ok(path) = self.paths.proxy(&name) else { continue };
-            let node = session.retry_until_ok(async |c| c.read(&path).await).await;
+            let node =
+                session.retry_until_ok(async |coordinator| coordinator.read(&path).await).await;
             let Some(node) = node.filter(|node| !node.stat.is_ours) else { continue };
             let proxy = Proxy::decode(&path, &node.data).unwrap_or_default();
             let is_conflict = name == me.id || proxy.addr == me.addr;
@@ -152,7 +166,8 @@ impl MembershipTask {
         );
         let alarm = format!("{text}; waiting until its node is deleted");
         session.status.raise_alarm(AlarmSubject::Registration, alarm);
-        let (now, watch) = session.retry_until_ok(async |c| c.watch(&path).await).await;
+        let (now, watch) =
+            session.retry_until_ok(async |coordinator| coordinator.watch(&path).await).await;
         if now.is_none_or(|now| now.stat.created != node.stat.created) {
             return Ok(());
         }
@@ -169,7 +184,9 @@ impl MembershipTask {
     /// has written into that node was meant for this proxy.
     pub(super) async fn delete_previous_node(&mut self, session: &Session) {
         loop {
-            let node = session.retry_until_ok(async |c| c.read(&self.node_path).await).await;
+            let node = session
+                .retry_until_ok(async |coordinator| coordinator.read(&self.node_path).await)
+                .await;
             let Some(node) = node else { return };
             let Ok(proxy) = Proxy::decode(&self.node_path, &node.data) else { return };
             let is_predecessor = self.may_replace(&proxy);

@@ -22,13 +22,13 @@ use routing::{BackendAddr, SlotAssignment, SlotSource};
 pub(super) enum Fault {
     /// The slot has no node.
     NoSlot,
-    /// Its node contains another slot.
+    /// The slot's node contains another slot.
     OtherSlot(i32),
-    /// Its node or a node of its group cannot be decoded.
+    /// The slot's node or a node of its group cannot be decoded.
     Unreadable(String),
-    /// It is online but has no group.
+    /// The slot is online but has no group.
     Unassigned,
-    /// It migrates, but not from another group.
+    /// The slot migrates, but not from another group.
     NoSource,
     /// The group has no node.
     NoGroup(i32),
@@ -77,9 +77,9 @@ impl Fault {
 /// The groups of a slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Groups {
-    /// The group that serves it.
+    /// The group that serves the slot.
     pub(super) target: Option<i32>,
-    /// The group that it migrates from.
+    /// The group that the slot migrates from.
     pub(super) source: Option<i32>,
 }
 
@@ -99,12 +99,12 @@ impl Groups {
         }
     }
 
-    /// Whether a group is one of them.
+    /// Whether a group is the target or the source.
     pub(super) fn have(self, group: i32) -> bool {
         self.target == Some(group) || self.source == Some(group)
     }
 
-    /// All of them.
+    /// The target and the source, as far as they exist.
     pub(super) fn iter(self) -> impl Iterator<Item = i32> {
         self.target.into_iter().chain(self.source)
     }

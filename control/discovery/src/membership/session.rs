@@ -51,7 +51,8 @@ impl Session {
 
     /// Lists the children of a node and watches them.
     pub(super) async fn list(&self, path: &NodePath) -> Listing {
-        let (names, watch) = self.retry_until_ok(async |c| c.watch_children(path).await).await;
+        let (names, watch) =
+            self.retry_until_ok(async |coordinator| coordinator.watch_children(path).await).await;
         let changed = Box::pin(async move {
             let _ = watch.changed().await;
         });
@@ -73,7 +74,7 @@ impl Session {
 
 /// The children of a node at some time.
 pub(super) struct Listing {
-    /// Their names; none if the node does not exist.
+    /// The names of the children; none if the node does not exist.
     pub(super) names: Vec<String>,
     /// Completes when the children have changed, or the watch is lost. Keep it until then, because old
     /// servers do not support removing a watch.

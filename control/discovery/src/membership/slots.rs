@@ -30,9 +30,9 @@ const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SlotNotes {
     pub(super) groups: Groups,
-    /// Its requests wait because of the status in its node, or because its route is unknown.
+    /// The slot's requests wait because of the status in its node, or because its route is unknown.
     pub(super) is_blocked: bool,
-    /// Its requests wait, for any reason.
+    /// The slot's requests wait, for any reason.
     pub(super) is_locked: bool,
 }
 

@@ -80,7 +80,7 @@ pub(super) enum End {
     NodeDeleted,
     /// The proxy cannot be a member.
     Failed {
-        /// Why.
+        /// The reason.
         text: String,
         /// Another proxy has the same address, so the fence belongs to that proxy.
         is_fence_theirs: bool,
@@ -283,7 +283,9 @@ impl MembershipTask {
         if !self.has_taken_over {
             // INVARIANT L-2. Later incarnations continue with the actions of the previous one, because
             // dashboards may still have named that one.
-            let names = session.retry_until_ok(async |c| c.list(&self.paths.actions()).await).await;
+            let names = session
+                .retry_until_ok(async |coordinator| coordinator.list(&self.paths.actions()).await)
+                .await;
             listed = names.unwrap_or_default();
             self.actions.begin_after(&listed);
         }
@@ -358,7 +360,9 @@ impl MembershipTask {
         let actions = self.paths.actions();
         loop {
             // INVARIANT L-2: the node is read after the actions were listed.
-            let node = session.retry_until_ok(async |c| c.read(&self.node_path).await).await;
+            let node = session
+                .retry_until_ok(async |coordinator| coordinator.read(&self.node_path).await)
+                .await;
             let proxy = node.and_then(|node| Proxy::decode(&self.node_path, &node.data).ok());
             match proxy.map(|proxy| proxy.state) {
                 Some(ProxyState::Online) => return,
@@ -414,7 +418,8 @@ async fn follow_own_node(
     log: &slog::Logger,
 ) -> End {
     loop {
-        let (node, changed) = session.retry_until_ok(async |c| c.watch(path).await).await;
+        let (node, changed) =
+            session.retry_until_ok(async |coordinator| coordinator.watch(path).await).await;
         let Some(node) = node.filter(|node| node.stat.is_ours) else {
             return End::NodeDeleted;
         };

@@ -11,7 +11,7 @@ use routing::BackendAddr;
 
 use super::core::{self, Description};
 
-/// The limit for a reply. The description of a primary has about 1 KB.
+/// The maximum size of a reply. The description of a primary has about 1 KB.
 const REPLY_BYTES_MAX: usize = 8 << 20;
 
 /// The channel on which Sentinels announce new primaries.

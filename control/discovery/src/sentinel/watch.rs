@@ -53,7 +53,7 @@ const QUERY_PERIOD: Duration = Duration::from_secs(5);
 /// The time between two queries after a trigger. It limits the queries if there are many events.
 const QUERY_PERIOD_MIN: Duration = Duration::from_millis(200);
 
-/// The number of queries after a trigger.
+/// The maximum number of queries after a trigger.
 const QUERIES_MAX: u32 = 10;
 
 /// The queries end after this number of successes.

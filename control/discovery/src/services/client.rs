@@ -47,7 +47,8 @@ const DELAYS: (Duration, Duration) = (Duration::from_millis(500), Duration::from
 /// After a connection of this duration, the delays start over.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 
-/// A server may send its services in several responses. The others are removed this long after the first one.
+/// A server may send its services in several responses. Services that it has not named are removed this long
+/// after its first response.
 const COMPLETE_AFTER: Duration = Duration::from_secs(2);
 
 /// How long the server may take to name services without a warning.
@@ -67,9 +68,9 @@ enum Update {
 /// How much the server has sent since the connection began.
 #[derive(Clone, Copy)]
 enum Progress {
-    /// No services, until the time of a warning.
+    /// The server has named no services. At this time, a warning is logged.
     Silent(Instant),
-    /// Some services. At this time, those that it has not named are removed.
+    /// The server has named some services. At this time, the services that it has not named are removed.
     Partial(Instant),
     Complete,
 }
@@ -168,7 +169,8 @@ impl Client {
         }
     }
 
-    /// Called at the time of the progress.
+    /// Acts when the deadline of `progress` has passed: logs a warning, or removes the services that were not
+    /// named.
     fn advance(&mut self, progress: Progress, server: &ManagementServer) -> Progress {
         if matches!(progress, Progress::Silent(_)) {
             warn!(
@@ -294,7 +296,7 @@ async fn receive<Q: Message + 'static, T: Message + Default + 'static>(
     Ok(())
 }
 
-/// The first cause of an error. Those above only say that the connection has failed.
+/// The first cause of an error. The errors that wrap it only say that the connection has failed.
 fn first_cause(error: &dyn Error) -> String {
     let mut cause = error;
     while let Some(source) = cause.source() {

@@ -20,7 +20,7 @@ pub(super) mod wire;
 const TCP: i32 = 1;
 const REDIS: i32 = 3;
 
-/// The value that marks a server which is only used without others.
+/// The value that marks a server which is only used as a backup.
 const BACKUP: i32 = 1;
 
 /// Why a service or one of its servers cannot be used.

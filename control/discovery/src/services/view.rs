@@ -5,8 +5,9 @@
 //! (unknown) ─────────► named ─────────────────────► complete ────────────────────────────────────► (unknown)
 //! ```
 //!
-//! A service is complete when it has valid settings and at least one server. Later, it keeps its last ones while
-//! the server sends invalid settings or no servers. Only a TCP service loses its last server, if that is removed by name.
+//! A service is complete when it has valid settings and at least one server. Later, it keeps its last
+//! settings and servers while the server sends invalid settings or no servers. Only a TCP service loses its
+//! last server, if that is removed by name.
 //!
 //! Pure. Bounds: see `services.rs`; each name has at most [`NAME_BYTES_MAX`].
 
@@ -37,11 +38,12 @@ pub(super) struct View {
 #[derive(Debug, Default)]
 struct Entry {
     config: Option<ServiceConfig>,
-    /// What the server has sent last, even if it is empty.
+    /// The current list of servers according to the management server, even if it is empty.
     endpoints: Vec<Endpoint>,
-    /// The last ones that were not empty.
+    /// The last list of servers that was not empty.
     used: Vec<Endpoint>,
-    /// Whether the server has removed those. One that has just restarted may send an empty list, which removes nothing.
+    /// Whether the management server has explicitly removed all servers in `used`. A management server that
+    /// has just restarted may send an empty list, which removes nothing.
     are_all_removed: bool,
     /// Whether the server has named the service since the last connection.
     is_named: bool,

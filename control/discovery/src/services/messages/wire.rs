@@ -137,7 +137,7 @@ pub struct Compression {
     pub threshold: u32,
 }
 
-/// It has at most one checker. Without one, or with `tcp_checker`, a check only connects.
+/// A health check, with at most one checker. Without one, or with `tcp_checker`, a check only connects.
 #[derive(Clone, PartialEq, Message)]
 pub struct HealthCheck {
     #[prost(message, optional, tag = "1")]
