@@ -187,10 +187,10 @@ impl SlotTable {
     /// The server that has all slots. `None` if there are several, or if a slot is offline or migrates.
     #[must_use]
     pub fn only_server(&self) -> Option<&BackendAddr> {
-        let only = self.entries.first()?.primary.as_ref();
+        let only = self.entries.first()?.primary.as_ref()?;
         let is_there =
-            |slot: &SlotAssignment| !slot.is_migrating() && slot.primary.as_ref() == only;
-        if self.entries.iter().all(is_there) { only } else { None }
+            |slot: &SlotAssignment| !slot.is_migrating() && slot.primary.as_ref() == Some(only);
+        self.entries.iter().all(is_there).then_some(only)
     }
 
     /// Changes the assignments of some slots and sets a newer epoch.
