@@ -9,7 +9,8 @@ use command::{CommandId, CommandTable};
 /// tables have the same ids.
 #[derive(Default)]
 pub(crate) struct Catalog {
-    /// By `get`, `config`, `config|get` or `@read`. A container stands for its subcommands, too.
+    /// The ids by a name such as `get`, `config`, `config|get` or `@read`. A container stands for its
+    /// subcommands, too.
     ids: BTreeMap<Vec<u8>, Vec<CommandId>>,
     pub(crate) len: usize,
 }

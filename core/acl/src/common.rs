@@ -1,4 +1,4 @@
-//! Writes the rules for what two users both may do.
+//! Computes the ACL rules that allow only what both of two users may do.
 //!
 //! The result never allows more than either user. It allows less if two patterns overlap, and neither clearly contains the other.
 //! Rules are kept as text, because those of a server can name commands and categories that Keyway does not know.
@@ -11,10 +11,10 @@ type Rule = Vec<u8>;
 /// The rules of one selector, by subject.
 #[derive(Default)]
 struct Parts<'r> {
-    /// With the letters `R` and `W` for the access.
+    /// The key patterns, each after the letters `R` and `W` for its access.
     keys: Vec<(Vec<u8>, &'r [u8])>,
     channels: Vec<&'r [u8]>,
-    /// Valkey. `None`: all.
+    /// The allowed databases, which only Valkey restricts. `None` allows all.
     databases: Option<Vec<&'r [u8]>>,
     /// The rules for commands, and all rules that are not understood.
     commands: Vec<&'r [u8]>,
@@ -119,7 +119,7 @@ fn storable(sign: &[u8], pattern: &[u8]) -> Option<Rule> {
     }
 }
 
-/// The one of two patterns that only matches names which the other matches, too.
+/// The narrower of two patterns. `None` unless one clearly matches all names that the other matches.
 fn narrower<'p>(first: &'p [u8], second: &'p [u8]) -> Option<&'p [u8]> {
     let covers = |wide: &[u8], narrow| {
         wide == narrow || Pattern::parse(wide).is_ok_and(|wide| wide.covers(narrow))
@@ -130,14 +130,16 @@ fn narrower<'p>(first: &'p [u8], second: &'p [u8]) -> Option<&'p [u8]> {
 /// The rules for the commands that both lists allow.
 fn common_commands(own: &[&[u8]], limit: &[&[u8]]) -> Vec<Rule> {
     // A list that begins with all commands is applied by its removals, which also cover the commands of modules.
-    let removals = |rules: &[&[u8]]| {
+    let begins_with_all = |rules: &[&[u8]]| {
         rules.first().is_some_and(|first| *first == b"+@all")
             && !rules.contains(&&b"nocommands"[..])
     };
-    let (base, removed) = match () {
-        () if removals(limit) => (own, limit),
-        () if removals(own) => (limit, own),
-        () => (&[][..], &[][..]),
+    let (base, removed) = if begins_with_all(limit) {
+        (own, limit)
+    } else if begins_with_all(own) {
+        (limit, own)
+    } else {
+        (&[][..], &[][..])
     };
     let removed = removed.iter().filter(|rule| rule.starts_with(b"-"));
     let mut rules = Vec::from_iter(base.iter().chain(removed).copied());
@@ -153,7 +155,7 @@ fn common_commands(own: &[&[u8]], limit: &[&[u8]]) -> Vec<Rule> {
     rules.extend(own.iter().filter(|rule| {
         !is_unlimited && rule.starts_with(b"+") && is_named(own, rule) && is_named(limit, rule)
     }));
-    // The table has the rest.
+    // Add each remaining command of the table that both lists allow.
     let [so_far, own, limit] = [&rules[..], own, limit].map(|rules| {
         let mut selector = Selector::default();
         // A rule that is not understood names no command of the table.

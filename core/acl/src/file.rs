@@ -14,7 +14,7 @@ use crate::permissions::AclPermissions;
 pub struct AclUser {
     /// Who can log in.
     pub passwords: Passwords,
-    /// What it may do.
+    /// What the user may do.
     pub permissions: AclPermissions,
     /// The rules of this user, as arguments of `ACL SETUSER`.
     pub rules: Vec<Vec<u8>>,
@@ -126,7 +126,7 @@ impl UserFile {
         Ok(Self(users))
     }
 
-    /// Whether it has no user.
+    /// Whether the file has no user.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -45,9 +45,9 @@ impl fmt::Debug for PasswordHash {
 /// Who can log in as a user. By default, nobody.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Passwords {
-    /// `on`.
+    /// Whether the user is enabled by the rule `on`.
     pub is_enabled: bool,
-    /// `nopass`.
+    /// Whether the rule `nopass` accepts any password.
     pub accepts_any: bool,
     /// The valid passwords.
     pub hashes: Vec<PasswordHash>,

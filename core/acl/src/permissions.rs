@@ -42,7 +42,7 @@ impl AclPermissions {
     pub fn apply(&mut self, rule: &[u8]) -> Result<(), &'static str> {
         match rule {
             [b'(', inner @ .., b')'] => {
-                // Servers would remove them.
+                // Servers would remove the quotes.
                 if inner.iter().any(|byte| b"\"'".contains(byte)) {
                     return Err("a selector cannot contain quotes");
                 }
@@ -67,10 +67,12 @@ impl AclPermissions {
     /// What the user may access without any restriction.
     #[must_use]
     pub fn scope(&self) -> UserScope {
-        match () {
-            () if self.root.allows_everything() => UserScope::Everything,
-            () if self.root.has_all_keys && self.others.is_empty() => UserScope::AllKeys,
-            () => UserScope::Limited,
+        if self.root.allows_everything() {
+            UserScope::Everything
+        } else if self.root.has_all_keys && self.others.is_empty() {
+            UserScope::AllKeys
+        } else {
+            UserScope::Limited
         }
     }
 
@@ -79,10 +81,10 @@ impl AclPermissions {
         std::iter::once(&self.root).chain(&self.others)
     }
 
-    /// Checks a request. `command` is that of its plan.
+    /// Checks a request. `command` is the command in the request's plan.
     ///
     /// # Errors
-    /// No selector allows its command with all its keys and channels.
+    /// No selector allows the request's command with all its keys and channels.
     pub fn check<'a>(
         &self,
         table: &CommandTable,

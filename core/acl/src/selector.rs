@@ -8,7 +8,7 @@ use crate::catalog::Catalog;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Pattern {
     text: Box<[u8]>,
-    /// Its only special character is a star at its end, as in most patterns.
+    /// The pattern's only special character is a star at its end, as in most patterns.
     is_prefix: bool,
 }
 
@@ -27,7 +27,7 @@ impl Pattern {
         Ok(Self { text: text.into(), is_prefix })
     }
 
-    /// Whether it clearly matches all names that another pattern matches.
+    /// Whether this pattern clearly matches all names that another pattern matches.
     pub(crate) fn covers(&self, other: &[u8]) -> bool {
         (self.is_prefix || !other.iter().any(|byte| b"*?[\\".contains(byte))) && self.matches(other)
     }
@@ -46,7 +46,7 @@ impl Pattern {
 /// One set of permissions for commands, keys and channels. The default allows nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Selector {
-    /// By the id of a command. Empty if none is allowed.
+    /// Whether each command is allowed, by its id. Empty if none is allowed.
     commands: Vec<bool>,
     /// Commands that are only allowed with a first argument, such as `select|0`.
     first_arguments: Vec<(CommandId, Box<[u8]>)>,
@@ -54,7 +54,8 @@ pub(crate) struct Selector {
     has_all_commands: bool,
     /// For commands of modules: the last rule for all commands has allowed them.
     has_other_commands: bool,
-    /// The later rules that name such a command or a category.
+    /// The rules after the last rule for all commands that name a module's command or a category, each with
+    /// whether it allows them.
     other_commands: Vec<(Box<[u8]>, bool)>,
     pub(crate) has_all_keys: bool,
     keys: Vec<(Pattern, KeyAccess)>,
@@ -158,13 +159,13 @@ impl Selector {
         self.has_all_commands && self.has_all_keys && self.has_all_channels
     }
 
-    /// Whether it allows a command with any arguments.
+    /// Whether this selector allows a command with any arguments.
     #[inline]
     pub(crate) fn has_command(&self, id: CommandId) -> bool {
         self.commands.get(id.index()) == Some(&true)
     }
 
-    /// Whether it allows the command of a request. `None`: it is not in the table.
+    /// Whether this selector allows the command of a request. `command` is `None` if it is not in the table.
     pub(crate) fn allows_command(
         &self,
         table: &CommandTable,
@@ -178,7 +179,7 @@ impl Selector {
                 self.other_commands.iter().rev().find(|(other, allows)| match &categories {
                     _ if !other.starts_with(b"@") => **other == *name,
                     Some(all) => all.iter().any(|one| *one.as_bytes() == **other),
-                    // It may be in any category that is removed.
+                    // The command's categories are unknown, so it may be in any category that is removed.
                     None => !allows,
                 });
             // A new subcommand of a known command.
@@ -204,7 +205,7 @@ impl Selector {
                 .any(|(pattern, access)| access.covers(needed) && pattern.matches(key))
     }
 
-    /// A pattern of a subscription must be one of the rules.
+    /// Whether a channel is allowed. The pattern of a subscription must equal a pattern of the rules.
     pub(crate) fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
         let allows =
             |own: &Pattern| if is_pattern { *own.text == *channel } else { own.matches(channel) };

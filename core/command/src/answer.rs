@@ -107,7 +107,7 @@ impl CommandTable {
     }
 }
 
-/// The enabled commands without subcommands.
+/// The enabled commands that are not subcommands.
 fn top_level(table: &CommandTable) -> impl Iterator<Item = &Command> {
     table.commands().filter(|command| !command.name().contains('|') && is_enabled(table, command))
 }
@@ -121,7 +121,8 @@ struct Answer<'t, 'o> {
 }
 
 impl Answer<'_, '_> {
-    /// Returns the names of all commands and subcommands, optionally filtered. The servers have filtered theirs.
+    /// Returns the names of all commands and subcommands, optionally filtered. The servers have already
+    /// filtered the names that they add.
     fn list(&mut self, options: &Args<'_>) {
         let filter = match options.len() {
             0 => Some(ListFilter::All),

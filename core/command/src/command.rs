@@ -34,7 +34,7 @@ pub(crate) struct Flags {
     pub(crate) no_mandatory_keys: bool,
     pub(crate) no_multi: bool,
     pub(crate) admin: bool,
-    /// It has tips, and none says that its reply can vary.
+    /// The data has the command's tips, and none says that its reply can vary.
     pub(crate) deterministic: bool,
 }
 
@@ -48,7 +48,7 @@ pub struct Command {
     pub(crate) policy: Policy,
     /// For a container: whether any of its subcommands is supported.
     pub(crate) is_supported: bool,
-    /// Whether Redis 7.0 does not have it, and the proxy cannot offer it with every server.
+    /// Whether Redis 7.0 does not have the command, and the proxy cannot offer it with every server.
     pub(crate) is_newer: bool,
     /// A newer command is unknown until a server has confirmed that it exists.
     pub(crate) is_unconfirmed: AtomicBool,
@@ -103,7 +103,7 @@ impl Command {
         self.policy
     }
 
-    /// Which servers of a group can execute it.
+    /// Which servers of a group can execute the command.
     #[must_use]
     pub const fn access(&self) -> Access {
         self.access

@@ -8,12 +8,13 @@ use crate::{Args, CommandTable};
 /// What a request may do. A transaction has the greatest effect of its requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effect {
-    /// It changes nothing.
+    /// The request changes nothing.
     #[default]
     Read,
-    /// Replicas repeat it, but it changes no value that clients can read. CLIENT PAUSE WRITE delays it.
+    /// Replicas repeat the request, but it changes no value that clients can read. CLIENT PAUSE WRITE delays
+    /// it.
     Replicated,
-    /// It may change keys or functions.
+    /// The request may change keys or functions.
     Write,
 }
 

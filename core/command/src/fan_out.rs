@@ -54,7 +54,7 @@ pub struct FanOutRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Item {
     slot: SlotId,
-    /// Its arguments in the request, with their headers and line ends.
+    /// The item's arguments in the request, with their headers and line ends.
     encoded: Span,
 }
 

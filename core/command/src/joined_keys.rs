@@ -8,7 +8,7 @@ use crate::sort::{self, SortOption};
 use crate::{Args, Command, CommandTable, command_keys};
 
 impl Command {
-    /// Whether it can have several keys, and is never split.
+    /// Whether the command can have several keys, and is never split.
     #[must_use]
     #[inline]
     pub fn may_join_keys(&self) -> bool {
@@ -19,7 +19,7 @@ impl Command {
         }
     }
 
-    /// Whether it adds to a list or a stream. A consumer may then look for other keys at once.
+    /// Whether the command adds to a list or a stream. A consumer may then look for other keys at once.
     #[must_use]
     #[inline]
     pub fn feeds_queue(&self) -> bool {

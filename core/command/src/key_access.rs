@@ -3,9 +3,9 @@
 /// The access to a key that a request needs, or that a rule gives. Some commands, such as EXISTS, need a rule with any access.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyAccess {
-    /// Its value is returned.
+    /// The key's value is returned.
     pub reads: bool,
-    /// It is changed.
+    /// The key is changed.
     pub writes: bool,
 }
 
@@ -13,7 +13,7 @@ impl KeyAccess {
     /// Reading and writing.
     pub const ALL: Self = Self { reads: true, writes: true };
 
-    /// Whether it includes another access.
+    /// Whether this access includes another access.
     #[must_use]
     #[inline]
     pub fn covers(self, needed: Self) -> bool {

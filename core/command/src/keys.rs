@@ -211,7 +211,7 @@ impl KeySpec {
         Self { begin: Begin::Index(index), find, flags: Vec::new(), access: KeyAccess::ALL }
     }
 
-    /// Whether it describes the positions of all its keys.
+    /// Whether this spec describes the positions of all its keys.
     pub(crate) fn is_complete(&self) -> bool {
         !matches!(self.begin, Begin::Unknown)
             && !matches!(self.find, Find::Unknown)
@@ -282,7 +282,7 @@ pub(crate) fn find(
     Ok(())
 }
 
-/// As [`find`], for a command with these specs.
+/// Like [`find`], but for a command with these specs.
 pub(crate) fn find_by_specs(
     specs: &[KeySpec],
     args: &Args<'_>,
@@ -385,10 +385,12 @@ fn migrated_keys(args: &Args<'_>) -> Option<Range<usize>> {
             return (!has_one_key).then_some(index + 1..args.len());
         }
         // The arguments of AUTH and AUTH2 can be any words.
-        index += match () {
-            () if args.is_word(index, "auth") => 2,
-            () if args.is_word(index, "auth2") => 3,
-            () => 1,
+        index += if args.is_word(index, "auth") {
+            2
+        } else if args.is_word(index, "auth2") {
+            3
+        } else {
+            1
         };
     }
     (KEY < args.len()).then_some(KEY..KEY + 1)
@@ -452,7 +454,7 @@ pub(crate) fn bitfield_only_reads(args: &Args<'_>) -> bool {
 pub struct UsedKey {
     /// The index of its argument.
     pub index: usize,
-    /// False if the request only reads it.
+    /// False if the request only reads the key.
     pub is_written: bool,
 }
 

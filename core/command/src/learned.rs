@@ -50,7 +50,7 @@ use crate::policy::RefusalReason;
 use modules::Correction;
 pub use modules::module_keys;
 
-/// The most names that are remembered. If there are more, all are forgotten and asked for again.
+/// The maximum number of names that are remembered. If there are more, all are forgotten and asked for again.
 const NAMES_MAX: usize = 1024;
 
 /// Longer names are never asked for.
@@ -75,7 +75,7 @@ const FOR_ADMINISTRATORS: [&str; 2] = ["admin", "@admin"];
 pub enum Description {
     /// The entry of a server that has the command.
     Found(Reply),
-    /// The servers do not have it.
+    /// The servers do not have the command.
     Missing,
     /// There are no servers, or they refuse the request.
     Unavailable,
@@ -151,9 +151,9 @@ pub(crate) struct Learned {
     name: Box<str>,
     arity: i32,
     access: Access,
-    /// `None` before Redis 6.
+    /// The ACL categories. `None` before Redis 6.
     categories: Option<Vec<Box<str>>>,
-    /// Why it is never forwarded.
+    /// Why the command is never forwarded.
     refusal: Option<RefusalReason>,
     correction: Option<Correction>,
     /// `None` if the positions of its keys are unknown.
@@ -165,7 +165,7 @@ pub(crate) struct Learned {
 #[derive(Clone, Debug)]
 enum Entry {
     Known(Arc<Learned>),
-    /// No server knows it.
+    /// No server knows the name.
     Unknown {
         until_ms: u64,
     },

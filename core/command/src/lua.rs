@@ -1,7 +1,7 @@
 //! Finds out from the text of a script which keys it can use (INVARIANT J-2).
 //!
-//! A script is *harmless* if each key of each command is an element of `KEYS`, by whatever way it gets there. The analysis may
-//! take a harmless script for another one, but never the reverse.
+//! A script is *harmless* if each key of each command is an element of `KEYS`, by whatever way it gets there.
+//! The analysis may fail to recognize a harmless script, but it never calls another script harmless.
 //!
 //! | file         | content                                                       |
 //! |--------------|---------------------------------------------------------------|

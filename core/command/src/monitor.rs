@@ -15,11 +15,11 @@ const NAME_BYTES_MAX: usize = 64;
 
 /// A request that a server has executed.
 pub struct MonitorLine<'a> {
-    /// Its database.
+    /// The database of the request.
     pub database: u32,
     /// The address of the client, or `lua`.
     pub client: &'a str,
-    /// Its words.
+    /// The arguments of the request.
     pub args: Args<'a>,
 }
 
@@ -69,18 +69,18 @@ pub fn script_name(
 /// A call of a script, whose commands follow.
 #[derive(Debug)]
 pub struct ScriptCall {
-    /// Its script.
+    /// The name of the script.
     pub name: ScriptName,
     /// The first declared key; empty if there is none.
     pub first_key: Vec<u8>,
     shown_name: String,
     database: u32,
-    /// Sorted.
+    /// The declared keys, sorted.
     declared: Vec<Vec<u8>>,
 }
 
 impl ScriptCall {
-    /// `None` if a line is another request.
+    /// The call of a script in a line. `None` if the line is another request.
     #[must_use]
     pub fn of(table: &CommandTable, line: &MonitorLine<'_>) -> Option<Self> {
         let command = table.resolve(&line.args).ok().filter(|command| command.runs_script())?;
@@ -98,7 +98,7 @@ impl ScriptCall {
         })
     }
 
-    /// Visits each undeclared key in one of its commands, with whether that may be a write.
+    /// Visits each undeclared key in one of the script's commands, with whether that command may be a write.
     pub fn undeclared_keys(
         &self,
         table: &CommandTable,

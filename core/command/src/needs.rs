@@ -10,7 +10,7 @@ use crate::{Args, Command, KeyAccess, data};
 const READING_SET_OPTIONS: [&str; 5] = ["get", "ifeq", "ifne", "ifdeq", "ifdne"];
 
 impl Command {
-    /// Its ACL categories, without `@`.
+    /// The command's ACL categories, without `@`.
     #[must_use]
     pub fn categories(&self) -> Vec<String> {
         let info = data::parse(self.info);
@@ -38,7 +38,8 @@ impl Command {
         Some(positions.into_iter().map(|position| (position.index, access(position))).collect())
     }
 
-    /// The most that a request with this number of arguments needs for its [only key](Self::only_key).
+    /// The widest access that a request with this number of arguments needs for its [only
+    /// key](Self::only_key).
     #[must_use]
     #[inline]
     pub fn only_key_access(&self, args: usize) -> KeyAccess {

@@ -26,11 +26,11 @@ pub enum ServerParameter {
 }
 
 impl ServerParameter {
-    /// All of them.
+    /// All parameters.
     pub const ALL: [Self; 5] =
         [Self::AppendOnly, Self::MaxMemory, Self::EvictionPolicy, Self::Notifications, Self::Save];
 
-    /// Its name in Redis.
+    /// The parameter's name in Redis.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

@@ -108,7 +108,7 @@ pub struct Planned<'t> {
 const COMPARED_KEYS_MAX: usize = 16;
 
 impl Plan {
-    /// The name of its command, if that uses a search index.
+    /// The name of the planned command, if it uses a search index.
     #[must_use]
     pub fn search_command(&self) -> Option<&str> {
         match self {

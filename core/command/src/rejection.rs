@@ -43,7 +43,7 @@ pub enum Rejection {
         /// The first arguments, quoted and truncated.
         args: Box<[u8]>,
     },
-    /// The command is not in the table, and no server has answered the question for it.
+    /// The command is not in the table, and no server has answered the request to describe it.
     Undescribed,
     /// Unknown subcommand of a container.
     UnknownSubcommand {

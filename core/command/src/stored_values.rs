@@ -22,15 +22,16 @@ pub struct StoredValues {
 /// The arguments that are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WrittenValues {
-    /// Only this one.
+    /// Only the argument with this index.
     At(usize),
-    /// This one, and every second after it.
+    /// The argument with this index, and every second argument after it.
     EverySecondFrom(usize),
-    /// The second arguments of the pairs after this one, which is their number. Options follow them.
+    /// The second argument of each pair. The argument before the pairs is their number, and options follow
+    /// them.
     CountedPairs {
         /// The index of the number.
         index: usize,
-        /// The number.
+        /// The number of pairs.
         count: usize,
     },
 }
@@ -79,7 +80,7 @@ impl SortPatterns {
     }
 }
 
-/// 0 beyond the last bit.
+/// The mask for the bit with this index; 0 beyond the last bit.
 fn bit(index: usize) -> u64 {
     u32::try_from(index).ok().and_then(|index| 1_u64.checked_shl(index)).unwrap_or(0)
 }

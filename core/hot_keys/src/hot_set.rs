@@ -7,19 +7,20 @@ use std::mem::take;
 
 use crate::{HotKey, Key};
 
-/// The fewest reads of such a key in a second.
+/// The minimum number of reads of a hot key in a second.
 const READS_MIN: u32 = 100;
 
-/// It also has this share of the requests. So evenly spread keys are not hot under a high load.
+/// A hot key also has at least `1 / SHARE_DIVISOR` of all requests. So evenly spread keys are not hot under a
+/// high load.
 const SHARE_DIVISOR: u32 = 100;
 
-/// The most keys whose reads are added up.
+/// The maximum number of keys whose reads are added up.
 const FOUND_MAX: usize = 1024;
 
 /// The keys that one worker reads so often that it merges equal reads.
 #[derive(Debug, Default)]
 pub struct HotSet {
-    /// With their slots, sorted.
+    /// The hot keys with their slots, sorted.
     keys: Vec<(u16, Key)>,
     /// The reads since the last update, and the number of all keys in the requests.
     found: BTreeMap<(u16, Key), u32>,

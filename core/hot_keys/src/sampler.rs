@@ -1,9 +1,9 @@
 //! Chooses the requests of one worker that are counted, so that the cost has a limit.
 //!
-//! With few requests, every one is counted. With many, only some are, at random distances, so that at most about
-//! [`SAMPLES_PER_INTERVAL`] keys are counted per interval of a second. The counts are then multiplied by the mean distance. It
-//! depends on the keys of the last interval, and grows earlier if they arrive much faster. A request that is not
-//! counted costs a decrement.
+//! With few requests, every one is counted. With many, only some are, at random distances, so that at most
+//! about [`SAMPLES_PER_INTERVAL`] keys are counted per interval of a second. The counts are then multiplied
+//! by the mean distance. That distance depends on the keys of the last interval, and grows earlier if they
+//! arrive much faster. A request that is not counted costs a decrement.
 
 use crate::sketch::{Cost, HOT_KEYS, Hit, HotKey, Measurement, Sketch};
 
@@ -14,7 +14,8 @@ const SAMPLES_PER_INTERVAL: u32 = 50_000;
 /// The rate is checked whenever this many keys have been counted.
 const CHECKED_SAMPLES: u32 = 7_500;
 
-/// If they were counted in less time, their rate is more than one and a half times the intended one.
+/// If [`CHECKED_SAMPLES`] keys were counted in less time, their rate is more than one and a half times the
+/// intended one.
 const CHECKED_MS_MIN: u64 = 100;
 
 /// The distance is multiplied by this if the rate is too high.
@@ -36,7 +37,7 @@ pub struct Sampler {
     seen: u32,
     /// The keys that were counted since the last check of the rate.
     counted: u32,
-    /// When the first of them was counted.
+    /// When the first key after the last check was counted.
     first_ms: u64,
     /// The next request is chosen with a larger distance. The keys of the current one still count with this one.
     is_growing: bool,
@@ -44,7 +45,7 @@ pub struct Sampler {
     measured: u32,
     /// The hot keys of this interval that were counted with smaller distances.
     earlier: Vec<HotKey>,
-    /// It is cheaper than the generator of the thread.
+    /// A generator of its own is cheaper than the generator of the thread.
     rng: fastrand::Rng,
 }
 

@@ -50,7 +50,7 @@ pub enum KeyUse {
 /// A request for a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hit {
-    /// Whether it reads or writes.
+    /// Whether the request reads or writes.
     pub access: KeyUse,
     /// The slot of the key.
     pub slot: u16,
@@ -69,7 +69,7 @@ pub struct Cost {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Measurement {
     key: KeyId,
-    /// The number of requests for which it stands.
+    /// The number of requests for which this measurement stands.
     weight: u8,
 }
 
@@ -78,13 +78,13 @@ pub struct Measurement {
 pub struct HotKey {
     /// The key.
     pub key: Key,
-    /// The number of requests that read it.
+    /// The number of requests that read the key.
     pub reads: u32,
-    /// The number of requests that may have written it.
+    /// The number of requests that may have written the key.
     pub writes: u32,
     /// The cost of these requests.
     pub cost: Cost,
-    /// Its slot.
+    /// The slot of the key.
     pub slot: u16,
 }
 
@@ -103,7 +103,7 @@ pub struct Sketch {
     cells: Box<Cells>,
 }
 
-/// The number of sets is a power of two.
+/// All sets of candidates. Their number is a power of two.
 #[derive(Debug)]
 struct Sets {
     summaries: Vec<Summary>,
@@ -188,8 +188,8 @@ impl Sketch {
     }
 }
 
-/// What most requests need of the candidates of a set. These of all sets are together in memory, so they tend to stay in the
-/// processor's cache. Free places have no requests.
+/// What most requests need of the candidates of a set. The summaries of all sets are together in memory, so
+/// they tend to stay in the processor's cache. Free places have no requests.
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(align(64))]
 struct Summary {
@@ -221,7 +221,7 @@ impl CandidateSet<'_> {
     #[inline]
     fn find(&mut self, hash: u64) -> Option<(&mut u32, &mut Candidate)> {
         let Summary { marks, requests } = self.summary;
-        // Most keys are no candidates. Without branches, several marks are compared at once.
+        // Most keys are not candidates. Without branches, several marks are compared at once.
         if !marks.iter().fold(false, |is_known, known| is_known | (*known == mark(hash))) {
             return None;
         }
@@ -290,8 +290,8 @@ impl Candidate {
         self.slot = hit.slot;
     }
 
-    /// The candidate with all its `requests`. Those that it made earlier count as equal to the others
-    /// on average.
+    /// The candidate with all its `requests`. The requests from before it became a candidate are assumed to
+    /// be like the later ones on average.
     fn hot(&self, requests: u32) -> HotKey {
         let counted = (u128::from(self.reads) + u128::from(self.writes)).max(1);
         let scaled = |part: u64, of: u128| {

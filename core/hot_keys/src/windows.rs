@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use crate::key::Key;
 use crate::sketch::HotKey;
 
-/// The most keys in the windows.
+/// The maximum number of keys in the windows.
 pub const KEYS_MAX: usize = 2048;
 
 /// The parts of a window: the current one, and those that contain the length of the window.
@@ -44,7 +44,7 @@ impl Window {
     /// Every window, the shortest first.
     pub const ALL: [Self; 3] = [Self::TenSeconds, Self::OneMinute, Self::FiveMinutes];
 
-    /// Its length in seconds.
+    /// The window's length in seconds.
     #[must_use]
     pub const fn seconds(self) -> u64 {
         match self {
@@ -66,13 +66,13 @@ pub struct HotKeyRate {
     pub key: Key,
     /// Requests per second.
     pub requests: f64,
-    /// Requests per second that read it.
+    /// Requests per second that read the key.
     pub reads: f64,
-    /// Requests per second that may have written it.
+    /// Requests per second that may have written the key.
     pub writes: f64,
     /// Bytes per second.
     pub bytes: f64,
-    /// Its slot.
+    /// The slot of the key.
     pub slot: u16,
 }
 
@@ -267,7 +267,7 @@ impl Tracked {
         Self { key: hot.key, slot: hot.slot, series }
     }
 
-    /// Its requests in a window.
+    /// The key's requests in a window.
     fn sum(&self, window: Window) -> Counts {
         let mut series = Window::ALL.iter().zip(&self.series);
         series

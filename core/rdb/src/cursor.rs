@@ -141,7 +141,7 @@ impl<'a> RdbCursor<'a> {
 }
 
 impl<'a> RdbString<'a> {
-    /// About the length of its text.
+    /// The approximate length of the string's text.
     pub(crate) fn len(self) -> usize {
         match self {
             Self::Plain(bytes) => bytes.len(),

@@ -40,7 +40,8 @@ pub use sync::{SnapshotLimit, preamble_len};
 /// The limit for an element.
 pub const ELEMENT_BYTES_MAX: usize = 1 << 30;
 
-/// The limit for a value that cannot be split. It is lower, so that the error can name the key. Larger ones can be skipped.
+/// The limit for a value that cannot be split. It is below [`ELEMENT_BYTES_MAX`], so that the error can name
+/// the key. Larger values can be skipped.
 pub const INDIVISIBLE_BYTES_MAX: u64 = 1000 << 20;
 
 /// A value above this size is split into its elements. A server restores a smaller one in a few milliseconds.
@@ -55,7 +56,7 @@ pub enum RdbError {
     /// The input is damaged.
     #[error("it is damaged: {0}")]
     Invalid(&'static str),
-    /// It has a type of a newer server, so the rest cannot be read.
+    /// The input has a type of a newer server, so the rest cannot be read.
     #[error("it has the unknown type {number} of format {format}")]
     UnknownType {
         /// The number of the type.
@@ -85,11 +86,11 @@ pub enum RdbError {
 /// A key without its value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyHeader {
-    /// Its database.
+    /// The database of the key.
     pub database: u32,
-    /// Its name.
+    /// The name of the key.
     pub name: Vec<u8>,
-    /// When it expires, in milliseconds since 1970.
+    /// When the key expires, in milliseconds since 1970.
     pub deadline: Option<u64>,
 }
 
@@ -124,7 +125,7 @@ pub enum ValuePart<'a> {
         name: &'a [u8],
         /// Its value.
         value: &'a [u8],
-        /// When it expires, in milliseconds since 1970.
+        /// When the field expires, in milliseconds since 1970.
         deadline: Option<u64>,
     },
     /// A stream begins. Entries and [`Self::StreamEnd`] follow.
@@ -141,16 +142,16 @@ pub enum ValuePart<'a> {
         /// The stream without entries, for a `RESTORE` *before* the first entry is added. Commands could not create
         /// pending entries that were deleted from the stream.
         groups: &'a [u8],
-        /// The highest id that it has ever had.
+        /// The highest id that the stream has ever had.
         last_id: StreamId,
         /// The number of entries that were ever added, and the highest deleted id, if the destination has these.
         history: Option<(u64, StreamId)>,
     },
     /// The end of the value.
     End {
-        /// Its approximate size.
+        /// The approximate size of the value.
         bytes: u64,
-        /// It is a hash whose fields may expire.
+        /// The value is a hash whose fields may expire.
         has_field_deadlines: bool,
     },
 }
@@ -186,23 +187,24 @@ pub trait Visitor {
         let _ = code;
     }
 
-    /// Whether it does without a key of a snapshot that its destination cannot store. It may have received parts of it.
+    /// Whether the visitor skips a key of a snapshot that the destination cannot store, instead of failing.
+    /// The visitor may already have received parts of the value.
     fn gives_up(&mut self, key: &KeyHeader, reason: &RdbError) -> bool {
         let _ = (key, reason);
         false
     }
 
-    /// Whether it takes the keys of a snapshot without the data that modules have attached to them.
+    /// Whether the visitor takes the keys of a snapshot without the data that modules have attached to them.
     fn may_lose_metadata(&self) -> bool {
         false
     }
 
-    /// Whether it receives each value that can be split element by element, even if it is small.
+    /// Whether the visitor receives each value that can be split element by element, even if it is small.
     fn needs_elements(&self) -> bool {
         false
     }
 
-    /// Whether it receives hashes whose fields expire field by field, even if they are small.
+    /// Whether the visitor receives hashes whose fields expire field by field, even if they are small.
     fn needs_field_deadlines(&self) -> bool {
         false
     }

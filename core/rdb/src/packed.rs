@@ -68,7 +68,7 @@ impl<'a> PackedReader<'a> {
             (Packing::Integers, 8) => cursor.signed::<8>().map(RdbString::Number),
             (Packing::Integers, _) => Err(RdbError::Invalid("a set has integers of a wrong size")),
         };
-        // More input would not complete it.
+        // The packed value is in memory as a whole, so more input would not complete the element.
         element.map_err(|error| if error == RdbError::Incomplete { DAMAGED } else { error })
     }
 }
@@ -116,7 +116,7 @@ fn listpack_element<'a>(cursor: &mut RdbCursor<'a>) -> Result<RdbString<'a>, Rdb
         0xf4 => RdbString::Number(cursor.signed::<8>()?),
         _ => return Err(RdbError::Invalid("a listpack has an unknown encoding")),
     };
-    // Its length follows, with 7 bits per byte. Servers write a leading zero for some lengths.
+    // The element's length follows, with 7 bits per byte. Servers write a leading zero for some lengths.
     let length_bytes = cursor.since(start).len().ilog2() / 7 + 1;
     let has_zero = cursor.rest.first() == Some(&0);
     cursor.bytes(u64::from(length_bytes) + u64::from(has_zero))?;

@@ -49,17 +49,17 @@ enum SnapshotStep {
 /// What a snapshot has beside its keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Extras {
-    /// It is the base of an append-only directory, whose other files have the later writes.
+    /// The snapshot is the base of an append-only directory, whose other files have the later writes.
     pub is_aof_base: bool,
     /// A module has written data that belongs to no key.
     pub has_module_data: bool,
     /// A key has the type of a module.
     pub has_module_values: bool,
-    /// The keys to which modules have attached data. It is skipped, if the visitor permits that.
+    /// The keys to which modules have attached data. That data is skipped, if the visitor permits that.
     pub keys_with_metadata: u64,
     /// A node of a cluster was receiving slots, whose keys may be incomplete or outdated.
     pub has_slot_import: bool,
-    /// The first byte after its end that is not 0.
+    /// The first byte after the snapshot's end that is not 0.
     pub trailer: Option<u8>,
 }
 
@@ -133,7 +133,8 @@ impl SnapshotReader {
         }
     }
 
-    /// The bytes that it has read: after an error up to the element that has caused it, and at the end those of the snapshot.
+    /// The number of bytes read. After an error, this is the position of the element that has caused it. At
+    /// the end, it is the length of the snapshot.
     #[must_use]
     pub fn position(&self) -> u64 {
         self.position
@@ -145,7 +146,7 @@ impl SnapshotReader {
         self.parser.stream_database
     }
 
-    /// The format in its header, once that is read.
+    /// The format in the snapshot's header, once that is read.
     #[must_use]
     pub fn format(&self) -> RdbFormat {
         self.parser.format
@@ -205,7 +206,7 @@ pub fn type_name(module_type: u64) -> String {
     (0..9).filter_map(letter).collect()
 }
 
-/// The number by which a module names the type of a payload. `None`: it is no value of a module.
+/// The number by which a module names the type of a payload. `None` if the payload is not a module's value.
 #[must_use]
 pub fn module_type(payload: &[u8]) -> Option<u64> {
     RdbCursor { rest: payload.strip_prefix(&[7])? }.length().ok()

@@ -13,15 +13,16 @@ const LINE_BYTES_MAX: usize = 4096;
 /// How the end of a snapshot is found.
 #[derive(Debug, PartialEq, Eq)]
 pub enum SnapshotLimit {
-    /// So many bytes are left.
+    /// This many bytes are left.
     Length(u64),
-    /// It is followed by these bytes, and by nothing else before the acknowledgement of the replica.
+    /// The snapshot is followed by these bytes, and by nothing else before the acknowledgement of the
+    /// replica.
     Mark(Vec<u8>),
 }
 
 impl SnapshotLimit {
-    /// Reads the line before a snapshot. Returns the bytes that it has used, and `None` until the line is complete.
-    /// The error is any other line.
+    /// Reads the line before a snapshot. Returns the bytes that it has used, and `None` until the line is
+    /// complete. Any other line is returned as the error.
     #[must_use]
     pub fn read(data: &[u8]) -> (usize, Option<Result<Self, String>>) {
         let rest = data.trim_ascii_start();

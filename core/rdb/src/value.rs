@@ -33,11 +33,11 @@ pub(crate) struct PartSink<'s> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ValueStep {
     Start,
-    /// So many elements or nodes follow.
+    /// This many elements or nodes follow.
     Elements(u64),
     /// The tagged values of a module follow, up to the tag for their end.
     ModuleValues,
-    /// So many elements of an array follow.
+    /// This many elements of an array follow.
     ArrayElements(u64),
     /// The rest of a string of this length follows.
     Text(u64),

@@ -28,8 +28,8 @@ use crate::number::Header;
 /// recipient of a reply has its own limit. So this only detects invalid data.
 const BULK_BYTES_MAX: u64 = 1 << 40;
 
-/// Maximum size of a number in bytes, including the CRLF. Also the most bytes of a line of text that
-/// the caller has to keep.
+/// Maximum size of a number in bytes, including the CRLF. Also the maximum number of bytes of a line of text
+/// that the caller has to keep.
 const LINE_BYTES_MAX: usize = 64 * 1024;
 
 /// The value of [`ReplyFramer::body`] within a long line of text, whose length is unknown.
@@ -336,7 +336,7 @@ fn skip_attributes(mut reply: &[u8]) -> &[u8] {
 
 /// Returns the elements of a complete array, set or push as raw bytes.
 ///
-/// This function and those below skip attributes (RESP3) before the reply.
+/// This function skips attributes (RESP3) before the reply.
 ///
 /// # Errors
 ///
@@ -345,11 +345,11 @@ pub fn elements(reply: &[u8]) -> Result<Elements<'_>, ReplyError> {
     elements_of(reply, b"*~>")
 }
 
-/// As [`elements`], but also accepts maps: their keys and values alternate.
+/// Like [`elements`], but also accepts maps: their keys and values alternate.
 ///
 /// # Errors
 ///
-/// As [`elements`].
+/// When `reply` has another type or is null, or its header is invalid.
 pub fn elements_or_pairs(reply: &[u8]) -> Result<Elements<'_>, ReplyError> {
     elements_of(reply, b"*~>%")
 }

@@ -169,7 +169,7 @@ pub struct RequestFramer {
 /// The state of an incomplete request.
 #[derive(Debug, Default)]
 struct Progress {
-    /// Everything before it has been parsed.
+    /// Everything before this position has been parsed.
     position: usize,
     /// The number of arguments that start at `position` or later.
     remaining: usize,
@@ -192,7 +192,7 @@ impl RequestFramer {
         Self { limits: RequestLimits { request_bytes_max, ..limits }, progress: None }
     }
 
-    /// The limits that it checks.
+    /// The limits that this framer checks.
     #[must_use]
     pub fn limits(&self) -> RequestLimits {
         self.limits

@@ -47,7 +47,7 @@ enum Step {
 /// A command that a server has described.
 #[derive(Debug)]
 pub(super) struct OtherCommand {
-    /// As the server writes it. Commands of modules can have upper case letters.
+    /// The name as the server writes it. Commands of modules can have upper case letters.
     pub(super) name: Vec<u8>,
     /// An element of the reply to `COMMAND INFO` or `COMMAND DOCS`.
     pub(super) description: Value,

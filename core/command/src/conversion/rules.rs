@@ -29,7 +29,7 @@ enum Condition {
     Args(usize, usize),
     /// This option occurs at or after this argument.
     Option(usize, &'static str),
-    /// Both options do.
+    /// Both options occur at or after this argument.
     Options(usize, &'static str, &'static str),
     /// This option follows the keys, whose number is this argument.
     OptionAfterKeys(usize, &'static str),

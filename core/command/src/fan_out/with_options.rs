@@ -18,7 +18,8 @@ use crate::keys::strict_count;
 use crate::merge::{Merge, Owners};
 use crate::policy::FanOutKind;
 
-/// Each key can get a part of its own. A request whose options would need more memory then is not split.
+/// The limit for the options in all parts together, if each key gets a part of its own. A request that would
+/// exceed it is not split.
 const OPTIONS_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The options of MSETEX that apply to each key alone, and have one argument.

@@ -9,11 +9,11 @@ use crate::args::Args;
 /// What a command really does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Correction {
-    /// It uses keys that the request does not name: those of an index, or all with some labels.
+    /// The command uses keys that the request does not name: those of an index, or all with some labels.
     AllKeys,
     /// `JSON.MGET key... path`, which is split.
     JsonMget,
-    /// Its keys are the arguments from the first to the last index, with this step.
+    /// The command's keys are the arguments from the first to the last index, with this step.
     Keys(i64, i64, i64),
     /// `destination count source...`
     Merge,

@@ -23,7 +23,7 @@ const RESULTS_MAX: usize = 8;
 pub(super) enum Field {
     Named(Vec<u8>),
     Position(u32),
-    /// It may be any other one.
+    /// The index is unknown, so it may equal any other index.
     Unknown,
 }
 

@@ -6,7 +6,7 @@ use super::flow::{Field, Flow};
 use super::uses::Doubt;
 use super::values::{Origin, Value, Values};
 
-/// With these, a script can reach the API or its own variables without naming them.
+/// With these globals, a script can reach the API or its own variables without naming them.
 const INDIRECT: [&str; 9] = [
     "_G",
     "arg",
@@ -19,7 +19,7 @@ const INDIRECT: [&str; 9] = [
     "loadstring",
 ];
 
-/// So many results of `unpack` are told apart.
+/// The number of results of `unpack` that are told apart.
 const UNPACKED_MAX: u32 = 4;
 
 /// A library or a function of the server.
@@ -46,10 +46,10 @@ pub(super) enum Builtin {
     Sort,
     Concat,
     Format,
-    /// It returns a text that probably begins like its first argument, such as `string.lower`.
+    /// A function that returns a text that probably begins like its first argument, such as `string.lower`.
     Convert,
     Decode,
-    /// It neither changes its arguments nor keeps them.
+    /// A function that neither changes its arguments nor keeps them.
     Pure,
 }
 

@@ -9,10 +9,11 @@ use super::tokens::Token;
 
 const DEPTH_MAX: usize = 48;
 
-/// The most visible variables, and targets of one assignment. Lua itself permits 200 in each function.
+/// The maximum number of visible variables, and of targets of one assignment. Lua itself permits 200 in each
+/// function.
 const NAMES_MAX: usize = 400;
 
-/// `None`: it is no valid script, or is nested too deeply.
+/// Parses the tokens of a script. `None` if the script is invalid, or is nested too deeply.
 pub(super) fn parse<'s>(tokens: &[(Token<'s>, usize)]) -> Option<Script<'s>> {
     let mut parser = Parser {
         rest: tokens,

@@ -15,7 +15,7 @@ pub(super) type TableId = usize;
 /// A whole script.
 #[derive(Debug, Default)]
 pub(super) struct Script<'s> {
-    /// Each with the number of its line.
+    /// The statements, each with the number of its line.
     pub(super) statements: Vec<(Statement<'s>, usize)>,
     pub(super) functions: Vec<Function>,
     pub(super) variable_count: usize,
@@ -46,7 +46,7 @@ pub(super) enum Statement<'s> {
         function: FunctionId,
         values: Vec<Expression<'s>>,
     },
-    /// Only its calls matter.
+    /// An expression of which only the calls matter.
     Evaluation(Expression<'s>),
 }
 
@@ -55,7 +55,7 @@ pub(super) enum Statement<'s> {
 pub(super) enum Expression<'s> {
     /// `nil`, `true` or `false`, which cannot be a part of a key.
     Constant,
-    /// With its value, if that is written as a whole number.
+    /// A number, with its value if it is written as a whole number.
     Number(Option<u32>),
     Text(Vec<u8>),
     Local(VariableId),
@@ -91,7 +91,7 @@ pub(super) enum Step<'s> {
 }
 
 impl Expression<'_> {
-    /// Whether it stands for any number of values at the end of a list.
+    /// Whether the expression stands for any number of values at the end of a list.
     pub(super) fn has_several_values(&self) -> bool {
         match self {
             Self::OtherArguments(_) => true,

@@ -17,7 +17,7 @@ const WITHOUT_KEYS: [&str; 4] = ["time", "publish", "ping", "echo"];
 /// Commands that can reach another database.
 pub(super) const ACROSS_DATABASES: [&str; 4] = ["select", "move", "swapdb", "copy"];
 
-/// The keys of a command repeat after at most so many arguments.
+/// The keys of a command repeat after at most this many arguments.
 const KEY_DISTANCE_MAX: usize = 3;
 
 /// Why the keys of a script cannot be told from its text. The first one is named.
@@ -65,7 +65,7 @@ pub(super) struct KeyUses<'a> {
     commands: &'a CommandTable,
     /// The origins of undeclared keys, each with the first command and line that uses it.
     undeclared: BTreeMap<Origin, Place>,
-    /// Each with its first line.
+    /// The doubts, each with the first line that has caused it.
     doubts: BTreeMap<Doubt, usize>,
 }
 
@@ -96,7 +96,8 @@ impl<'a> KeyUses<'a> {
                 _ => self.doubt(Doubt::VariableCommand, line),
             }
         }
-        // Otherwise the names come from a table with other values, and so would the keys: they would only mislead.
+        // If some names are not commands, they come from a table with other values. The keys would come from
+        // that table too, so they would only mislead.
         let has_only_commands = known.len() == names.origins().len();
         let is_of_module = known.is_empty()
             && names.origins().all(|name| name.text().is_some_and(|text| text.contains(&b'.')));
@@ -144,7 +145,7 @@ impl<'a> KeyUses<'a> {
         }
     }
 
-    /// `None`: the keys of the command have no fixed positions.
+    /// Adds the keys of one call. `None` if the keys of the command have no fixed positions.
     fn add_keys(&mut self, command: &Command, arguments: &Values, line: usize) -> Option<()> {
         if WITHOUT_KEYS.contains(&command.name()) {
             return Some(());
@@ -170,7 +171,7 @@ impl<'a> KeyUses<'a> {
 
     /// The result of the analysis.
     pub(super) fn into_analysis(self) -> ScriptAnalysis {
-        // If there are too many, those stay that can contradict a hash tag.
+        // If there are too many texts, keep those that can contradict a hash tag.
         let mut texts: Vec<KeyText> = Vec::new();
         for text in self.undeclared.keys().filter_map(key_text) {
             if !texts.contains(&text) {

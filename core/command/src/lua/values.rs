@@ -35,7 +35,7 @@ pub(super) enum Origin {
     Argument,
     /// An element of `ARGV` or a part of one, followed by something.
     ArgumentAndMore,
-    /// It begins with the reply to a command, or with a part of one.
+    /// The value begins with the reply to a command, or with a part of one.
     Reply,
     /// Anything, also a table or a function that the analysis has lost track of.
     Computed,
@@ -64,7 +64,7 @@ impl Origin {
         }
     }
 
-    /// The literal text with which it begins.
+    /// The literal text with which the value begins.
     pub(super) fn text(&self) -> Option<&[u8]> {
         match self {
             Self::Literal(text) | Self::Prefixed(text) | Self::PrefixedKey(text) => Some(text),
@@ -175,7 +175,7 @@ impl Value {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Values {
     pub(super) first: Vec<Value>,
-    /// What any later one may be. `None`: there are exactly those in `first`.
+    /// What any value after those in `first` may be. `None` if there are exactly the values in `first`.
     pub(super) others: Option<Value>,
 }
 

@@ -20,12 +20,12 @@ const PADDING_BYTES: usize = 16_000;
 
 /// Removes keys from a snapshot while it passes, without changing its length.
 pub struct SnapshotFilter {
-    /// `None` after data that it cannot read. The rest passes unchanged.
+    /// `None` after data that the parser cannot read. The rest passes unchanged.
     parser: Option<SnapshotParser>,
     unread: Vec<u8>,
     /// The length of `unread` at which the next step is tried.
     awaited: usize,
-    /// What describes the next key.
+    /// The entries that describe the next key. They are held back until the key is kept or removed.
     held: Vec<u8>,
     is_removing: bool,
     /// The bytes that were removed and are not replaced yet.

@@ -6,7 +6,7 @@ use crate::lua::tokens::Token;
 
 const COMPARISONS: [&str; 6] = ["==", "~=", "<", "<=", ">", ">="];
 
-/// Their order among each other does not matter: no result is a declared key.
+/// The precedence among these operators does not matter: no result is a declared key.
 const ARITHMETIC: [&str; 6] = ["+", "-", "*", "/", "%", "^"];
 const UNARY: [&str; 3] = ["not", "-", "#"];
 
