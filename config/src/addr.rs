@@ -35,7 +35,7 @@ pub enum AddrError {
     Ipv6Port {
         /// The input before its last colon.
         host: String,
-        /// The input after it.
+        /// The input after its last colon.
         port: String,
     },
     /// A path.

@@ -32,8 +32,8 @@ impl Config {
         secrets
     }
 
-    /// Whether callers of the admin API must sign in to see the names of keys. `product_auth` alone does not demand that,
-    /// because it is set for the servers.
+    /// Whether callers of the admin API must sign in to see the names of keys. `product_auth` alone does not
+    /// require a sign-in, because it is set for the servers.
     #[must_use]
     pub fn protects_key_names(&self) -> bool {
         !self.admin_auth.is_empty() || !self.admin_read_token.is_empty()

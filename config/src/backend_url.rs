@@ -75,17 +75,17 @@ pub enum BackendUrlError {
     DatabasesDiffer {
         /// The address of the first server.
         first: String,
-        /// Its database.
+        /// The database of the first server.
         first_database: u32,
         /// The address of a server with another database.
         other: String,
-        /// Its database.
+        /// The database of the other server.
         other_database: u32,
     },
     /// A server is given twice.
     #[error("`{addr}` is given twice")]
     Duplicate {
-        /// Its address.
+        /// The address of the server.
         addr: String,
     },
     /// The database is not below `backend_number_databases`.

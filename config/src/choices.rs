@@ -383,10 +383,10 @@ impl Choice for ClusterReads {
 pub enum FailoverMode {
     /// Nothing. Primaries are not watched.
     Off,
-    /// It reports the dead primary and the best replica.
+    /// The dashboard reports the dead primary and the best replica.
     #[default]
     Advise,
-    /// It promotes the best replica.
+    /// The dashboard promotes the best replica.
     On,
 }
 
@@ -471,7 +471,7 @@ pub enum ServerFailures {
     /// An error that says whether the request may have been executed.
     #[default]
     Error,
-    /// What they would see while one Redis restarts: a closed connection, or LOADING.
+    /// What clients would see while one Redis restarts: a closed connection, or LOADING.
     Disconnect,
 }
 

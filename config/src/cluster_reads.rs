@@ -10,7 +10,7 @@ impl Config {
         self.cluster_reads != ClusterReads::Primary && !self.cluster.is_empty()
     }
 
-    /// Whether reads are repeated on the primary if such a replica may not have their key.
+    /// Whether reads are repeated on the primary if a replica of a Redis Cluster may not have their key.
     #[inline]
     #[must_use]
     pub fn checks_misses(&self) -> bool {

@@ -23,7 +23,7 @@ pub enum Origin {
     },
     /// In an environment variable.
     Environment {
-        /// Its name.
+        /// The name of the variable.
         variable: String,
     },
     /// By a command-line flag.

@@ -1,9 +1,9 @@
 //! Recognizes the settings of twemproxy and predixy, and explains what Keyway can do for their users.
 //!
-//! Both place keys differently from Keyway. So it cannot serve the data of their standalone servers, and a
-//! conversion of the file would hide keys. Only the first word of each line is examined.
+//! Both place keys differently from Keyway. So Keyway cannot serve the data of their standalone servers, and
+//! a conversion of the file would hide keys. Only the first word of each line is examined.
 
-/// The explanation, if this is such a file.
+/// The explanation for the operator, if the text is a file of twemproxy or predixy.
 pub(crate) fn explanation(text: &str) -> Option<String> {
     let lines: Vec<Vec<&str>> = text
         .lines()

@@ -7,8 +7,8 @@
 //! Each kind of value has one parser, which the command line also uses: `units.rs` (numbers, durations, sizes),
 //! `words.rs` (booleans, lists), `typed_addr.rs` and [`BackendUrl`] (addresses), `choices.rs` (names).
 //!
-//! This crate does no I/O: the caller reads the files. It does not depend on other crates of the
-//! project.
+//! This crate does no I/O: the caller reads the files. Of the other crates of the project, it only depends on
+//! `routing`.
 
 mod addr;
 mod admin;

@@ -74,7 +74,7 @@ impl Origins {
     }
 }
 
-/// Builds a [`Config`]. See the [module documentation](self).
+/// Builds a [`Config`] from a file, the environment and flags, and collects all errors with their positions.
 #[derive(Debug, Default)]
 pub struct Loader<C = Config> {
     config: C,
@@ -248,7 +248,8 @@ impl<C: Table> Loader<C> {
         // Short names first, so that the full name takes precedence.
         ours.sort_by_key(|(variable, name, _)| (full_name::<C>(name) == name, variable.clone()));
         for (variable, name, value) in &ours {
-            // The image sets it. KEYWAY_PROXY_ADDR can still open a port that the file has closed.
+            // The container image sets KEYWAY_LISTEN. KEYWAY_PROXY_ADDR can still open a port that the file
+            // has closed.
             if name == "listen" && self.emptied.contains("proxy_addr") {
                 let text = "it is ignored, because the file closes the port without TLS: \
                             KEYWAY_PROXY_ADDR would open it"

@@ -28,7 +28,7 @@ impl Secret {
     /// For `serialize_with`, in a message whose receiver needs the string. Never log such a message.
     ///
     /// # Errors
-    /// Those of the serializer.
+    /// The serializer fails.
     pub fn serialize_exposed<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&self.0)
     }

@@ -21,24 +21,24 @@ pub struct TlsFiles {
     pub prefix: &'static str,
     /// The authorities that may sign the certificates of peers. `None`: those of the system.
     pub ca: FilePath,
-    /// The own certificate, followed by its intermediate ones.
+    /// The certificate of this process, followed by its intermediate ones.
     pub cert: FilePath,
-    /// Its private key.
+    /// The private key of the certificate.
     pub key: FilePath,
 }
 
 /// The settings for TLS that proxies and dashboards have in common.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// For the own ports, and for the ports of other proxies and dashboards.
+    /// The files for the ports of this process, and for the ports of other proxies and dashboards.
     pub own: TlsFiles,
     /// Whether proxies and dashboards use HTTPS.
     pub is_for_admin: bool,
     /// Whether HTTPS clients need certificates.
     pub admin_clients: ClientCertificates,
-    /// For servers and Sentinels.
+    /// The files for servers and Sentinels.
     pub backend: TlsFiles,
-    /// Whether servers use TLS whose addresses do not say so.
+    /// Whether servers use TLS even if their addresses do not say so.
     pub is_for_backends: bool,
     /// The name in the certificates of servers. Empty: their host.
     pub backend_name: String,
@@ -46,13 +46,13 @@ pub struct TlsSettings {
     pub trusts_all_backends: bool,
     /// Whether a signed certificate of a server may have any name.
     pub ignores_backend_names: bool,
-    /// For ZooKeeper and etcd.
+    /// The files for ZooKeeper and etcd.
     pub coordinator: TlsFiles,
-    /// Whether coordinators use TLS whose addresses do not say so.
+    /// Whether coordinators use TLS even if their addresses do not say so.
     pub is_for_coordinators: bool,
 }
 
-/// Both tables have these fields.
+/// Implements `tls` for the tables of a proxy and of a dashboard, which have the same fields for TLS.
 macro_rules! tls_settings {
     ($($table:ty),+) => {$(
         impl $table {
@@ -174,13 +174,13 @@ impl Config {
 pub struct Networks(Vec<IpNet>);
 
 impl Networks {
-    /// Whether there is none.
+    /// Whether there is no range.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether one of them has an address.
+    /// Whether one of the ranges contains an address.
     #[must_use]
     pub fn contains(&self, addr: IpAddr) -> bool {
         self.0.iter().any(|network| network.contains(&addr.to_canonical()))

@@ -1,4 +1,5 @@
-//! The names of the passwords in messages. `keyway serve` has its own ones; the other commands have those of Codis.
+//! The names of the passwords in messages. `keyway serve` has its own names; the other commands have those of
+//! Codis.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -66,7 +66,8 @@ impl FromStr for User {
     }
 }
 
-/// Quotes and brackets come from a list in the form of a file.
+/// Whether a user can have this name. Quotes and brackets are refused, because they come from a list that is
+/// written as in a file.
 fn is_name(name: &str) -> bool {
     let is_valid = |c: char| c.is_alphanumeric() || matches!(c, '.' | '_' | '-' | '@');
     !name.is_empty() && name.chars().all(is_valid)

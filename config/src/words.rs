@@ -44,7 +44,7 @@ pub(crate) fn unquoted(text: &str) -> &str {
     within('"').or_else(|| within('\'')).map_or(text, str::trim)
 }
 
-/// The first bracket can also belong to an IPv6 address.
+/// Removes the brackets around a list. The first bracket can also belong to an IPv6 address.
 fn without_brackets(text: &str) -> &str {
     let Some(inner) = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) else {
         return text;

@@ -28,10 +28,11 @@ pub struct HealthCheck {
     /// The time limit for a whole check.
     #[serde(serialize_with = "seconds")]
     pub timeout: Duration,
-    /// A healthy server stays so through this many failures in a row. The next one makes it unhealthy.
+    /// A healthy server stays healthy through this many failures in a row. The next one makes it unhealthy.
     #[serde(skip_serializing_if = "is_default")]
     pub fall_threshold: u32,
-    /// An unhealthy server stays so through this many successes in a row. The next one makes it healthy.
+    /// An unhealthy server stays unhealthy through this many successes in a row. The next one makes it
+    /// healthy.
     #[serde(skip_serializing_if = "is_default")]
     pub rise_threshold: u32,
     /// What a check does.
@@ -45,23 +46,23 @@ pub enum Checker {
     /// Nothing more.
     #[serde(rename = "tcpChecker")]
     Connect {},
-    /// It sends texts, and expects others.
+    /// The check sends texts, and expects others.
     #[serde(rename = "atcpChecker")]
     Exchange {
-        /// At least one.
+        /// The steps, of which there is at least one.
         #[serde(rename = "action")]
         steps: Vec<Exchange>,
     },
-    /// It logs in to MySQL, without a password.
+    /// The check logs in to MySQL, without a password.
     #[serde(rename = "mysqlChecker")]
     Mysql {
         /// The user.
         username: String,
     },
-    /// It sends PING to Redis.
+    /// The check sends PING to Redis.
     #[serde(rename = "redisChecker")]
     Redis {
-        /// For AUTH, unless it is empty. `GET /config` does not show it.
+        /// The password for AUTH, unless it is empty. `GET /config` does not show it.
         #[serde(skip)]
         password: Secret,
     },
@@ -79,16 +80,17 @@ impl Checker {
 /// One step of a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Exchange {
-    /// What it sends.
+    /// The text that the step sends.
     pub send: Payload,
-    /// What it then searches in the answers, behind the text that the previous step has found.
+    /// The text that the step then searches for in the answers, after the text that the previous step has
+    /// found.
     pub expect: Payload,
 }
 
 /// A text of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Payload {
-    /// As the settings have it.
+    /// The literal as it is written in the settings.
     literal: Vec<u8>,
     bytes: Vec<u8>,
 }
@@ -96,15 +98,15 @@ pub struct Payload {
 /// Why a text of a check is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum PayloadError {
-    /// It is no string literal.
+    /// The text is not a string literal.
     #[error(
         r#"must be a text in quotes, such as "PING\r\n", or hexadecimal digits, such as b"0d0a""#
     )]
     Form,
-    /// It has a backslash without a known meaning.
+    /// The text has a backslash without a known meaning.
     #[error(r"has an invalid escape: write a backslash as \\, and any byte as \xHH")]
     Escape,
-    /// It is empty or too long.
+    /// The text is empty or too long.
     #[error("must have 1 to {PAYLOAD_BYTES_MAX} bytes")]
     Length,
 }
@@ -113,7 +115,7 @@ impl Payload {
     /// Reads a string literal of Go, such as `"PING\r\n"`. With `b` in front, it contains hexadecimal digits.
     ///
     /// # Errors
-    /// It has another form, or an invalid length.
+    /// The literal has another form, or an invalid length.
     pub fn parse(literal: &[u8]) -> Result<Self, PayloadError> {
         let bytes = match literal.strip_prefix(b"b") {
             Some(quoted) => from_hex(&unquoted(quoted)?).ok_or(PayloadError::Form)?,
@@ -125,7 +127,7 @@ impl Payload {
         Ok(Self { literal: literal.to_owned(), bytes })
     }
 
-    /// The bytes that it stands for.
+    /// The bytes that the literal stands for.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.bytes

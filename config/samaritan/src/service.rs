@@ -31,11 +31,12 @@ impl From<Address> for SocketAddr {
 /// A service: its own address for clients, and its own servers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Service {
-    /// Its unique name.
+    /// The unique name of the service.
     pub name: String,
-    /// Its settings.
+    /// The settings of the service.
     pub config: ServiceConfig,
-    /// Its servers. There is at least one, unless a management server has removed all those of a TCP service.
+    /// The servers of the service. There is at least one, unless a management server has removed all those of
+    /// a TCP service.
     pub endpoints: Vec<Endpoint>,
 }
 
@@ -48,7 +49,7 @@ pub struct ServiceConfig {
     /// The maximum time to connect to a server.
     #[serde(serialize_with = "seconds")]
     pub connect_timeout: Duration,
-    /// For TCP: a connection without any bytes for so long is closed.
+    /// For TCP: a connection without any bytes for this long is closed.
     #[serde(serialize_with = "seconds")]
     pub idle_timeout: Duration,
     /// For TCP: how its servers are checked. `None`: all count as healthy.
@@ -57,7 +58,7 @@ pub struct ServiceConfig {
     /// For TCP: how the server of a connection is chosen.
     #[serde(skip_serializing_if = "is_default")]
     pub lb_policy: Policy,
-    /// What its clients speak.
+    /// The protocol of the service's clients.
     pub protocol: Protocol,
     /// Settings for Redis.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -155,9 +156,9 @@ pub struct Compression {
 /// A server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Endpoint {
-    /// Its address.
+    /// The address of the server.
     pub address: Address,
-    /// Whether it is only used without others.
+    /// Whether the server is a main one or a backup.
     #[serde(rename = "type", skip_serializing_if = "is_default")]
     pub kind: EndpointType,
 }

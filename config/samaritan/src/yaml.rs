@@ -65,10 +65,10 @@ struct Open {
     nodes: Vec<Node>,
 }
 
-/// See [`parse`].
+/// Builds the nodes of a document from the events of the parser.
 struct Builder {
     open: Vec<Open>,
-    /// By the number of the anchor.
+    /// The nodes with anchors, by the number of the anchor.
     anchors: BTreeMap<usize, Node>,
     nodes: usize,
     root: Option<Node>,

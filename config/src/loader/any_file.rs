@@ -9,11 +9,12 @@ use crate::{Config, ConfigError, DashboardConfig, Origin, Problem, Table};
 /// The settings of one of the programs.
 #[derive(Clone, Debug)]
 pub enum AnySettings {
-    /// Of `keyway serve`.
+    /// The settings of `keyway serve`.
     Served(Box<Served>),
-    /// Of `keyway proxy`. A file with only names that a dashboard has, too, may also be that of a dashboard.
+    /// The settings of `keyway proxy`. If both programs know all its names, the file may also belong to a
+    /// dashboard.
     Proxy(Box<Config>),
-    /// Of `keyway dashboard`.
+    /// The settings of `keyway dashboard`.
     Dashboard(Box<DashboardConfig>),
 }
 
@@ -21,7 +22,7 @@ impl AnySettings {
     /// Loads a file and the environment. The names in the file show its program, which itself reports the warnings.
     ///
     /// # Errors
-    /// Those that the program would report.
+    /// The errors that the program would report.
     pub fn load(
         name: &str,
         text: &str,

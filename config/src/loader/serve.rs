@@ -1,7 +1,8 @@
 //! Builds the settings of a proxy and of a dashboard from the same sources.
 //!
-//! A name that both tables have applies to both. The plain settings of [`ServeConfig`] then set those that they stand for.
-//! If one of these has another value already, that is an error: neither may silently win, because both can restrict access.
+//! A name that both tables have applies to both. The plain settings of [`ServeConfig`] then set the settings
+//! that they stand for. If such a setting has another value already, that is an error: neither may silently
+//! win, because both can restrict access.
 
 use super::{Loaded, Loader, ReadSecret, closest_to, is_setting};
 use crate::choices::{FailoverMode, StoreName};
@@ -153,18 +154,18 @@ impl ServeLoader {
     pub fn finish(self) -> Result<Loaded<Served>, ConfigError> {
         let Self { plain, mut proxy, mut dashboard } = self;
         let Loaded { config: plain, mut warnings, .. } = plain.finish()?;
-        proxy.state("product_auth", "server_password", plain.server_password.expose());
-        proxy.state("session_auth", "client_password", plain.client_password.expose());
-        proxy.state("admin_auth", "admin_password", plain.admin_password.expose());
-        dashboard.state("product_auth", "server_password", plain.server_password.expose());
-        dashboard.state("proxy_auth", "admin_password", proxy.config.admin_auth.expose());
-        dashboard.state("admin_addr", "dashboard_listen", &plain.dashboard_listen);
+        proxy.apply_plain("product_auth", "server_password", plain.server_password.expose());
+        proxy.apply_plain("session_auth", "client_password", plain.client_password.expose());
+        proxy.apply_plain("admin_auth", "admin_password", plain.admin_password.expose());
+        dashboard.apply_plain("product_auth", "server_password", plain.server_password.expose());
+        dashboard.apply_plain("proxy_auth", "admin_password", proxy.config.admin_auth.expose());
+        dashboard.apply_plain("admin_addr", "dashboard_listen", &plain.dashboard_listen);
         for (name, addrs) in [("etcd", &plain.etcd), ("zookeeper", &plain.zookeeper)]
             .into_iter()
             .filter(|(_, addrs)| !addrs.is_empty())
         {
-            dashboard.state("coordinator_name", name, name);
-            dashboard.state("coordinator_addr", name, addrs);
+            dashboard.apply_plain("coordinator_name", name, name);
+            dashboard.apply_plain("coordinator_addr", name, addrs);
         }
         proxy.listen_on(&plain.host, ["proxy_addr", "host_proxy"], 19000);
         proxy.listen_on(&plain.host, ["admin_addr", "host_admin"], 11080);
@@ -208,8 +209,8 @@ fn use_tls(peers: &str, proxy: &mut Loader, dashboard: &mut Loader<DashboardConf
             return;
         }
     };
-    proxy.state(switch, "tls_for", "true");
-    dashboard.state(switch, "tls_for", "true");
+    proxy.apply_plain(switch, "tls_for", "true");
+    dashboard.apply_plain(switch, "tls_for", "true");
 }
 
 /// Servers and coordinators get the one certificate, too. A single server can ask for TLS with its address.
@@ -257,8 +258,9 @@ impl<C: Table + PartialEq> Loader<C> {
         }
     }
 
-    /// Sets a setting to the value of the plain one, unless that is empty.
-    fn state(&mut self, key: &str, plain: &str, value: &str) {
+    /// Sets `key` to the value of the plain setting `plain`, unless that value is empty. Reports an error if
+    /// `key` was given with another value.
+    fn apply_plain(&mut self, key: &str, plain: &str, value: &str) {
         let before = self.config.clone();
         let given = self.given(key);
         if !value.is_empty() {

@@ -8,15 +8,15 @@ use crate::value::Value;
 /// The management server, and the identity of the process there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Discovery {
-    /// `host:port`.
+    /// The address of the management server, `host:port`.
     pub endpoint: String,
-    /// The unique id of the process. `None`: its address.
+    /// The unique id of the process. With `None`, its address is used.
     pub id: Option<String>,
     /// The service whose dependencies the process serves.
     pub belong: String,
 }
 
-/// `id` and `belong`.
+/// Reads the section `instance`, and returns its `id` and `belong`.
 pub(super) fn instance(value: Value<'_>) -> [Option<String>; 2] {
     let mut instance = value.section(&["id", "version", "belong"]);
     let [id, _, belong] = ["id", "version", "belong"]
@@ -24,7 +24,7 @@ pub(super) fn instance(value: Value<'_>) -> [Option<String>; 2] {
     [id, belong]
 }
 
-/// Where services come from. It needs `instance.belong`.
+/// Reads the section `dynamic_source_config`, which needs `instance.belong`.
 pub(super) fn discovery(
     source: Value<'_>,
     id: Option<String>,

@@ -11,7 +11,8 @@ use crate::service::{
 };
 use crate::value::{Choices, Section, Value};
 
-/// `None`: Samaritan accepts the protocol, but starts no service for it.
+/// The protocols of a service. `None` means that Samaritan accepts the protocol, but starts no service for
+/// it.
 const PROTOCOLS: Choices<Option<Protocol>> =
     &[("Redis", 3, Some(Protocol::Redis)), ("TCP", 1, Some(Protocol::Tcp)), ("MySQL", 2, None)];
 
