@@ -136,11 +136,14 @@ impl Comparing<'_> {
 
         // The primary is back without its data, and clients may have written to it since.
         // A failover would discard those writes, so an operator decides.
-        let is_process_unknown = self.lineage().run_id.is_empty();
+        let is_predecessor_unknown = self.lineage().run_id.is_empty();
+        if is_predecessor_unknown {
+            return Some(Obstacle::NewWrites);
+        }
         let returned_at = self.lineage().impostor.as_ref().map_or(0, |impostor| impostor.time);
         let has_run_long = self.situation.now > returned_at + IMPOSTOR_SECONDS_MAX;
         let has_keys = self.state(self.addr).is_some_and(|state| state.keys > 0);
-        if is_process_unknown || (has_run_long && has_keys) {
+        if has_run_long && has_keys {
             return Some(Obstacle::NewWrites);
         }
         None
