@@ -1,6 +1,7 @@
 //! What runs in a product, and what may begin beside it.
 //!
-//! Pure. Every change of a leader passes [`Product::admit_changes`], so an operation cannot skip the table.
+//! This module does no I/O. Every change of a leader passes [`Product::admit_changes`], so an operation
+//! cannot skip the table of conflicts.
 //!
 //! Invariants: O-1 only [`Operation::waits_for`] decides which operations exclude each other. A failover waits for nothing but
 //! another promotion in its group.
@@ -12,7 +13,8 @@ use coordinator::codis3::{ActionState, PromotingState};
 
 use super::{Product, ProductChange, Refusal};
 
-/// The end of the text of a refusal that ends by itself. The command line of 0.3.0 only recognizes that.
+/// The last words of a refusal whose cause ends by itself. The command line of 0.3.0 recognizes such a
+/// refusal only by these words.
 pub const LATER: &str = "try again afterwards";
 
 /// Something that has begun in a product, and has not ended.
@@ -22,7 +24,7 @@ pub enum Activity {
     Import,
     /// Keys move one by one, so both groups have some of them.
     MoveByKey {
-        /// 0: the slots were offline.
+        /// The old group of the slots; 0 if they were offline.
         source: u16,
         /// The new group of the slots.
         target: u16,
@@ -66,7 +68,8 @@ pub(crate) enum Operation {
     DurableWrites,
     /// A backup of groups and slots.
     StateBackup,
-    /// `is_later`: the store has not had the generation of that backup, so its import may have ended since.
+    /// The restore of a backup of groups and slots. `is_later`: the store has never had the generation of the
+    /// backup, so an import that the store shows may have ended since.
     Restore {
         is_later: bool,
     },
@@ -87,7 +90,7 @@ impl Operation {
             Self::RuleChange => match activity {
                 Move | MoveByKey { .. } | CleanUp | Import | Save | Load => true,
                 Promotion(group) => product.used_groups().contains(&group),
-                // It completes an earlier change of rules first.
+                // A change of rules completes an earlier change first.
                 RuleChange | ClosedForLoad => false,
             },
             Self::PlannedPromotion(own) => match activity {
@@ -129,13 +132,13 @@ impl Operation {
 }
 
 impl Activity {
-    /// Whether it ends without an operator, so that a refused request can be repeated.
+    /// Whether the activity ends without an operator, so that a refused request can be repeated.
     #[must_use]
     pub fn ends_by_itself(self) -> bool {
         !matches!(self, Self::Import | Self::ClosedForLoad)
     }
 
-    /// What a new leader does with it.
+    /// What a new leader does with this activity.
     pub(crate) fn succession(self) -> &'static str {
         match self {
             Self::MoveByKey { .. } | Self::CleanUp => "continues",
@@ -146,7 +149,7 @@ impl Activity {
         }
     }
 
-    /// The end of a refusal.
+    /// The advice at the end of a refusal that this activity causes.
     pub(super) fn advice(self) -> &'static str {
         match self {
             Self::Import => "finish or cancel it first",

@@ -38,7 +38,7 @@ use super::{Product, ProductChange};
 pub struct Batch {
     /// The group that has the keys; 0: the slots are offline, so there are none.
     pub source: u16,
-    /// The group that receives them.
+    /// The group that receives the keys.
     pub target: u16,
     /// The state of the migration.
     pub state: ActionState,
@@ -62,7 +62,7 @@ impl Product {
     /// `slots_max` limits new batches; 0: none starts.
     #[must_use]
     pub fn next_batch(&self, busy: &BTreeSet<u16>, slots_max: usize) -> Option<Batch> {
-        // INVARIANT D-4.
+        // INVARIANT D-4. Two servers that migrate keys to each other would wait for each other.
         let is_free = |group: u16| !busy.contains(&group) && !is_promoting(self, group);
         let is_pending = |slot: &Slot| slot.action.state == ActionState::Pending;
         let open = self.slots.iter().filter(|slot| slot.action.state != ActionState::Nothing);
@@ -72,7 +72,7 @@ impl Product {
             .collect();
         open.sort_by_key(|slot| (is_pending(slot), slot.action.index));
         let first = *open.first()?;
-        let way = |slot: &Slot| (slot.group_id, slot.action.target_id, slot.action.state);
+        let route = |slot: &Slot| (slot.group_id, slot.action.target_id, slot.action.state);
         let requested = first
             .action
             .options
@@ -80,14 +80,14 @@ impl Product {
             .and_then(|count| usize::try_from(count.as_u64()?).ok());
         let limit = if is_pending(first) { requested.unwrap_or(slots_max) } else { usize::MAX };
         let is_same = |slot: &Slot| {
-            way(slot) == way(first)
+            route(slot) == route(first)
                 && (!is_pending(first) || slot.action.options == first.action.options)
                 && slot.action.allows_eviction == first.action.allows_eviction
         };
         let same = open.iter().filter(|slot| is_same(slot)).take(limit);
         let mut slots: Vec<u16> = same.map(|slot| slot.id).collect();
         slots.sort_unstable();
-        let (source, target, state) = way(first);
+        let (source, target, state) = route(first);
         Some(Batch { source, target, state, slots })
     }
 }
@@ -134,8 +134,8 @@ impl Batch {
         })
     }
 
-    /// The slots of a pending batch when their migration begins, with its method. None if a request was withdrawn or a
-    /// group began to promote a replica while the servers were checked.
+    /// The slots of a pending batch when their migration begins, with its method. The result is empty if a
+    /// request was withdrawn, or a group began to promote a replica, while the servers were checked.
     #[must_use]
     pub fn begun(&self, product: &Product, method: BatchMethod) -> Vec<ProductChange> {
         let BatchMethod { forward_method, keeps_target, has_source_user } = method;

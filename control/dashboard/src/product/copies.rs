@@ -9,8 +9,8 @@
 //!
 //! So a copy needs no state of its own. Every leader deletes leftovers, and then starts pending migrations again.
 //!
-//! Invariants: D-11 a slot is never assigned or migrated to a group among its leftovers. So their deletion cannot remove
-//! live keys (M-3).
+//! Invariants: D-11 a slot is never assigned or migrated to a group that still has leftover keys of that
+//! slot. So the deletion of leftovers cannot remove live keys (M-3).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -96,7 +96,8 @@ pub(crate) fn cleaned(product: &Product, group: u16, slots: &[u16]) -> Vec<Produ
     slots.map(cleaned).map(ProductChange::Slot).collect()
 }
 
-/// Completes changes: a group that loses its last server has no leftovers. Its number may get other servers.
+/// Adds the changes that forget the leftovers in each group which loses its last server. The number of that
+/// group may get other servers later.
 pub(crate) fn without_lost_leftovers(
     product: &Product,
     mut changes: Vec<ProductChange>,
@@ -115,6 +116,8 @@ pub(crate) fn without_lost_leftovers(
     changes
 }
 
+/// Refuses to give a slot to a group that has leftovers of it, because their deletion would remove live keys.
+///
 /// INVARIANT D-11.
 pub(super) fn check_no_leftovers(slot: &Slot, group: u16) -> Result<(), Refusal> {
     if !slot.leftovers.contains(&group) {

@@ -28,12 +28,13 @@ pub struct Durability {
 pub(crate) struct InSyncSet {
     /// The processes that have all acknowledged writes.
     pub(crate) members: RunIds,
-    /// Proxies wait for these, too.
+    /// The processes that are about to become members. Proxies already wait for them.
     pub(crate) joining: RunIds,
     /// See [`AwaitedGroup::refusals`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) refusals: BTreeMap<String, u64>,
-    /// The joining replicas are those that protected the writes before a recovery. So `strict` refuses none meanwhile.
+    /// The joining replicas are those that protected the writes before a recovery. So the mode `strict`
+    /// refuses no write while they join.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_resumed: bool,
     /// The version of the last change of this set: a replica may have left and joined again.
@@ -165,8 +166,9 @@ impl Product {
         })
     }
 
-    /// With `strict`, takes a failed primary out of its set if only its successor stays. So proxies refuse the writes that they
-    /// have held. Otherwise the successor would execute them, and nobody could confirm them.
+    /// With `strict`, takes a failed primary out of its set if only its successor would stay. Proxies then
+    /// refuse the writes that they have held. Otherwise the successor would execute these writes, and no
+    /// replica could confirm them.
     pub(crate) fn without_last_partner(
         &self,
         group: u16,

@@ -5,8 +5,9 @@
 //!                                                 └──► judge ──► order ◄─────────────────────┘
 //! ```
 //!
-//! Pure. Nothing depends on what was done before: a step that has failed is part of the next comparison again.
-//! `operations/roles.rs` executes the steps. `status`, the page, the metrics and `drill` show the same comparison.
+//! The rules do no I/O, and remember no earlier step: a step that has failed is part of the next comparison
+//! again. `operations/roles.rs` executes the steps. `status`, the page, the metrics and `drill` show the same
+//! comparison.
 //!
 //! | file                        | question                                                |
 //! |-----------------------------|---------------------------------------------------------|
@@ -48,10 +49,10 @@ pub(crate) use self::recent::{Loss, Recents};
 pub use self::silence::Silence;
 pub(crate) use self::situation::{Observation, Policy, Situation};
 
-/// For how long a restarted server waits for a silent one, if it can serve without it.
+/// How long a restarted server waits for a silent server, if it is able to serve without the silent one.
 const RETURN_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Compares a group with what its servers report. `None`: it has no server.
+/// Compares a group with what its servers report. Returns `None` for a group without servers.
 pub(crate) fn compare<'a>(situation: &'a Situation<'a>, stored: &Lineage) -> Option<Comparison> {
     observe::observe(situation, stored).map(decide::decide)
 }

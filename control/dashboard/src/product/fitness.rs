@@ -1,6 +1,7 @@
-//! Whether a server is fit for a role. Pure.
+//! Whether a server is fit for a role. This module does no I/O.
 //!
-//! Invariants: O-4 only [`flaws`] answers that. A flaw never blocks an automatic failover: it ranks equally current candidates.
+//! Invariants: O-4 only [`flaws`] decides whether a server is fit for a role. A flaw never blocks an
+//! automatic failover: it only ranks equally current candidates.
 
 mod clients;
 mod restarts;
@@ -14,7 +15,7 @@ use self::restarts::{failed_rewrite, fast_sync, old_snapshot};
 use super::profile::{Disk, Profile};
 use super::server_state::ServerState;
 
-/// A certificate is reported so many seconds before its end, but only in the last quarter of its life.
+/// A certificate is reported this many seconds before it expires, but only in the last quarter of its life.
 const EXPIRY_SECONDS: u64 = 14 * 24 * 3600;
 
 /// The kinds of the problems that are flaws.
@@ -50,9 +51,9 @@ pub(crate) struct Server<'a> {
 pub(crate) enum Role<'a> {
     /// The first server of a group.
     Primary,
-    /// It may take over from this primary. `None`: that one does not answer.
+    /// The server may take over from this primary. `None` if the primary does not answer.
     Replica(Option<Server<'a>>),
-    /// It serves slots beside this primary, or gets them from it, with so many bytes.
+    /// The server serves slots beside this primary, or gets slots with this many bytes from it.
     Peer(Server<'a>, u64),
 }
 
@@ -69,17 +70,17 @@ pub(crate) struct Demands {
     pub(crate) now: u64,
 }
 
-/// What a flaw means, the worst one last.
+/// How serious a flaw is, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Severity {
     /// The server does not tell whether it is fit.
     Unknown,
     Warning,
-    /// Another program may change its role at any time.
+    /// Another program may change the role of the server at any time.
     Contested,
-    /// As a primary, it would evict or refuse what the current one does not.
+    /// As a primary, the server would evict keys or refuse writes where the current primary does not.
     Loss,
-    /// It cannot belong to a group.
+    /// The server cannot belong to a group.
     Unusable,
 }
 
@@ -88,7 +89,7 @@ pub(crate) enum Severity {
 pub(crate) struct Flaw {
     pub(crate) kind: ProblemKind,
     pub(crate) severity: Severity,
-    /// With the way to correct it.
+    /// Describes the flaw, and how to correct it.
     pub(crate) text: String,
 }
 
@@ -141,7 +142,7 @@ pub(crate) fn flaws(server: Server<'_>, role: Role<'_>, demands: Demands) -> Vec
     flaws
 }
 
-/// The texts of all, if any.
+/// The texts of all flaws in one string. `None` if there is no flaw.
 pub(crate) fn joined(flaws: impl IntoIterator<Item = Flaw>) -> Option<String> {
     flaws.into_iter().map(|flaw| flaw.text).reduce(|all, text| format!("{all}; {text}"))
 }
@@ -187,7 +188,7 @@ fn unusable(Server { addr, state }: Server<'_>) -> Option<Flaw> {
     Some(Flaw::new(ProblemKind::UnusableServer, Severity::Unusable, text))
 }
 
-/// What does not depend on the role.
+/// The flaws of a server that do not depend on its role.
 fn own_flaws(Server { addr, state }: Server<'_>, demands: Demands) -> Vec<Flaw> {
     let unknown = |text: String| Flaw::new(ProblemKind::UncheckedServer, Severity::Unknown, text);
     let mut flaws = Vec::new();
@@ -235,7 +236,8 @@ fn own_flaws(Server { addr, state }: Server<'_>, demands: Demands) -> Vec<Flaw> 
     flaws
 }
 
-/// What a replica would do as the primary. It ignores its `maxmemory` until then.
+/// The flaws that a replica would have as the primary. Until its promotion, a replica ignores its
+/// `maxmemory`.
 fn as_successor(
     Server { addr, state }: Server<'_>,
     primary: Option<Server<'_>>,
@@ -355,7 +357,8 @@ fn other_software(
     Some(Flaw::warning(ProblemKind::MixedVersions, text))
 }
 
-/// Keys keep their deadlines, so they expire by the clock of whichever server is the primary.
+/// The flaw of a replica whose clock differs from that of its primary. Keys keep their deadlines, so they
+/// expire by the clock of whichever server is the primary.
 fn other_clock(server: Server<'_>, primary: Server<'_>) -> Option<Flaw> {
     let own = &server.state.profile;
     let theirs = &primary.state.profile;
@@ -374,7 +377,7 @@ fn other_clock(server: Server<'_>, primary: Server<'_>) -> Option<Flaw> {
         .then(|| Flaw::new(ProblemKind::DifferentClock, severity, text))
 }
 
-/// The settings of another server that its clients would miss.
+/// The settings of `other` that clients would miss on `server`.
 fn other_settings(server: Server<'_>, other: Server<'_>) -> Vec<Flaw> {
     let own = &server.state.profile;
     let theirs = &other.state.profile;
@@ -416,7 +419,8 @@ fn other_settings(server: Server<'_>, other: Server<'_>) -> Vec<Flaw> {
     differences.into_iter().flatten().map(flaw).collect()
 }
 
-/// Replicas get the indexes of their primary, but no move carries them.
+/// The modules and search indexes of `other` that a server lacks. Replicas get the indexes of their primary,
+/// but no move of slots carries them.
 fn missing_features(Server { addr, state }: Server<'_>, other: Server<'_>) -> Vec<Flaw> {
     let modules = other
         .state
@@ -445,7 +449,7 @@ fn missing_features(Server { addr, state }: Server<'_>, other: Server<'_>) -> Ve
     modules.chain(indexes).collect()
 }
 
-/// What a server does at its limit.
+/// What a server does when it reaches its `maxmemory`.
 #[derive(PartialEq, Eq)]
 enum Overflow {
     Evicts,

@@ -91,8 +91,8 @@ fn is_held(product: &Product, group: u16) -> bool {
     product.group(group).is_some_and(|group| group.promoting.state == PromotingState::Prepared)
 }
 
-/// The servers for reads, the nearest ones first: on the proxy's machine, in its data center, and others. Without those
-/// that do not follow the primary yet, such as an old primary that has returned.
+/// The servers for reads, the nearest ones first: on the proxy's machine, in its data center, and others.
+/// Servers that do not follow the primary yet are left out, such as an old primary that has returned.
 fn replica_groups(product: &Product, group: u16, proxy: &Proxy) -> Vec<Vec<String>> {
     let is_idle = |group: &&Group| group.promoting.state == PromotingState::Nothing;
     let Some(group) = product.group(group).filter(is_idle).filter(|group| group.servers.len() > 1)
@@ -107,7 +107,7 @@ fn replica_groups(product: &Product, group: u16, proxy: &Proxy) -> Vec<Vec<Strin
         if crate::sim::has_defect(crate::sim::Defect::EarlyReads) {
             return server.replica_group;
         }
-        // INVARIANT F-11.
+        // INVARIANT F-11. A server that does not follow the primary would return outdated values.
         let follows = matches!(server.action.state, SyncState::Nothing | SyncState::Synced);
         server.replica_group && (*place == 0 || follows)
     };

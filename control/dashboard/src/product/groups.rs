@@ -210,7 +210,7 @@ impl Product {
         Some(ProductChange::Group(Group { out_of_sync: is_out_of_sync, ..group.clone() }))
     }
 
-    /// A group without a promotion.
+    /// The group with this number, unless it promotes a replica.
     pub(crate) fn idle_group(&self, id: u16) -> Result<&Group, Refusal> {
         let group = self.existing_group(id)?;
 
@@ -225,6 +225,8 @@ pub(super) fn last_sync_index(product: &Product) -> u32 {
     servers.map(|server| server.action.index).max().unwrap_or(0)
 }
 
+/// Refuses a group that has or receives slots, because these slots would lose their primary.
+///
 /// INVARIANT D-2.
 fn check_unused(product: &Product, id: u16) -> Result<(), Refusal> {
     let used = product.slots.iter().find(|slot| slot.group_id == id || slot.action.target_id == id);

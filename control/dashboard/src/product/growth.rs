@@ -1,4 +1,4 @@
-//! How fast the memory of a primary grows. Pure.
+//! How fast the memory of a primary grows. This module does no I/O.
 //!
 //! Bounds: [`POINTS_MAX`] points.
 
@@ -18,7 +18,7 @@ const POINTS_MIN: usize = 6;
 pub(crate) struct Growth(VecDeque<(Instant, u64)>);
 
 impl Growth {
-    /// Whether it needs another point.
+    /// Whether the next point is due.
     pub(crate) fn is_due(&self, now: Instant) -> bool {
         self.0.back().is_none_or(|(last, _)| now.saturating_duration_since(*last) >= PERIOD)
     }

@@ -17,18 +17,18 @@ pub(crate) const FSYNC_EXCEPTIONS: [&str; 2] = [REWRITE_PAUSES_FSYNC_FIELD, IO_T
 /// When the writes of a server reach its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Persistence {
-    /// Before it replies, and before it reports their offset.
+    /// Before the server replies to a write, and before it reports the offset of the write.
     EachWrite,
     /// Like `EachWrite`, except during a rewrite.
     OutsideRewrites,
     /// With several I/O threads, Redis 8 replies before its fsync.
     WithIoThreads,
     EachSecond,
-    /// When the operating system writes them.
+    /// When the operating system flushes the file.
     Eventually,
-    /// It has no append-only file.
+    /// Only with a snapshot: the server has no append-only file.
     Snapshots,
-    /// It does not tell one of these settings.
+    /// The server does not report one of the settings for fsync.
     Unknown,
 }
 

@@ -38,23 +38,24 @@ pub(crate) const IGNORES_DISK: &str = "replica-ignore-disk-write-errors";
 /// The field for the number of Sentinels that watch a server. It is missing if the server does not tell.
 pub(crate) const SENTINELS_FIELD: &str = "keyway_sentinels";
 
-/// The field for the names of its search indexes, as a JSON array.
+/// The field for the names of a server's search indexes, as a JSON array.
 pub(crate) const INDEXES_FIELD: &str = "keyway_indexes";
 
-/// The field for the beginning and the end of its certificate, as a JSON array.
+/// The field for the beginning and the end of the validity of a server's certificate, as a JSON array.
 pub(crate) const CERTIFICATE_FIELD: &str = "keyway_certificate";
 
-/// The field for how many milliseconds its clock is ahead of that of the dashboard: at least and at most, as a JSON array.
+/// The field for how many milliseconds a server's clock is ahead of the dashboard's: at least and at most, as
+/// a JSON array.
 pub(crate) const CLOCK_FIELD: &str = "keyway_clock_lead";
 
 /// Whether a server can write its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Disk {
-    /// It can, or accepts writes anyway.
+    /// The server can write its files, or accepts writes anyway.
     Harmless,
-    /// As a primary, it refuses writes.
+    /// The server cannot write its files, and as a primary it refuses writes.
     Failing,
-    /// As a replica, it also aborts at the next write. Since Redis 7.0.
+    /// Like `Failing`, but as a replica, the server also aborts at the next write. Since Redis 7.0.
     Fatal,
 }
 
@@ -67,24 +68,26 @@ pub(crate) struct Profile {
     /// The part of the memory that has keys and values.
     pub(crate) dataset: u64,
     pub(crate) policy: String,
-    /// These three are `None` if it refuses CONFIG.
+    /// `notify-keyspace-events`. Like `databases` and `value_bytes_max`, it is `None` if the server refuses
+    /// CONFIG.
     pub(crate) events: Option<String>,
     pub(crate) databases: Option<u64>,
     pub(crate) value_bytes_max: Option<u64>,
-    /// Above this size of all buffers, it closes its largest clients. `None` without such a limit.
+    /// Above this size of all client buffers, the server closes its largest clients. `None` without such a
+    /// limit.
     pub(crate) client_memory_max: Option<u64>,
-    /// `None` if it refuses CONFIG.
+    /// The limit of the output buffer for a replica. `None` if the server refuses CONFIG.
     pub(crate) replica_buffer: Option<ReplicaBufferLimit>,
     pub(crate) indexes: BTreeSet<String>,
     pub(crate) sentinels: Option<u64>,
     pub(crate) disk: Disk,
     /// The last rewrite of its append-only file has failed.
     pub(crate) has_failed_rewrite: bool,
-    /// With so many waiting replicas, it sends its snapshot without a delay. 0: never.
+    /// With this many waiting replicas, the server sends its snapshot without a delay. 0: never.
     pub(crate) sync_replicas_max: u64,
-    /// It is known to save no snapshot when it stops.
+    /// The server is known to save no snapshot when it stops.
     pub(crate) stops_unsaved: bool,
-    /// It writes the snapshot for a replica to the file that it loads when it starts.
+    /// The server writes the snapshot for a replica to the file that it loads when it starts.
     pub(crate) syncs_by_file: bool,
     pub(crate) certificate: Option<Validity>,
     /// See [`CLOCK_FIELD`]. `None` before Redis 6.2.
@@ -126,14 +129,14 @@ impl Profile {
         }
     }
 
-    /// By how much its clock is certainly ahead of that of another server.
+    /// By how much the clock of this server is certainly ahead of that of another server.
     pub(crate) fn clock_lead_over(&self, other: &Self) -> Option<Duration> {
         let (own_least, _) = self.clock_lead_ms?;
         let (_, other_most) = other.clock_lead_ms?;
         u64::try_from(own_least.saturating_sub(other_most)).ok().map(Duration::from_millis)
     }
 
-    /// Whether it publishes every kind of event that another server does.
+    /// Whether this server publishes every kind of event that another server does.
     pub(crate) fn has_events_of(&self, other: &Self) -> bool {
         let Some((own, other)) = self.events.as_ref().zip(other.events.as_ref()) else {
             return true;
@@ -156,14 +159,14 @@ pub(crate) fn has_channels(info: &ServerInfo) -> bool {
     info.get("pubsub_channels").is_some_and(|count| count != "0")
 }
 
-/// Whether its last snapshot, or the last write to its append-only file, has failed.
+/// Whether the last snapshot of a server, or the last write to its append-only file, has failed.
 pub(crate) fn has_disk_error(info: &ServerInfo) -> bool {
     ["rdb_last_bgsave_status", "aof_last_write_status"]
         .iter()
         .any(|name| info.get(*name).is_some_and(|status| status == "err"))
 }
 
-/// A setting that is unknown has its default.
+/// Whether a server can write its files. A setting that is unknown counts with its default.
 fn disk(info: &ServerInfo) -> Disk {
     let is = |name: &str, value: &str| info.get(name).is_some_and(|found| found == value);
     let stops_for_snapshots =

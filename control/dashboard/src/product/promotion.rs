@@ -19,15 +19,15 @@ use super::{Operation, Product, ProductChange, Refusal};
 /// Why a replica is promoted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// An operator has requested it, and the primary answers.
+    /// An operator has requested the promotion, and the primary answers.
     Planned,
-    /// An operator has requested it, and the primary does not answer.
+    /// An operator has requested the promotion, and the primary does not answer.
     Lost,
     /// The dashboard has found the primary dead, or without its data.
     Dead,
     /// The primary is a replica of the other server.
     Swapped,
-    /// An operator has confirmed what it loses.
+    /// An operator has confirmed what the promotion loses.
     Forced,
 }
 

@@ -25,7 +25,7 @@ struct Share {
     movable: Vec<u16>,
     /// Slots that the group gives.
     given: usize,
-    /// Slots that it receives.
+    /// Slots that the group receives.
     received: usize,
 }
 

@@ -1,9 +1,10 @@
-//! Whether a replica has refused commands of its primary. It then logs an error, and still advances its offset.
+//! Whether a replica has refused commands of its primary. Such a replica logs an error, and still advances
+//! its offset.
 //!
 //! Some modules also replicate commands that have failed on the primary. So an error of a module is no refusal if the
 //! same module has failed as often there, unless the software of the replica is older.
 //!
-//! Pure. The records are part of the stored lineage.
+//! This module does no I/O. The records are part of the stored lineage.
 //!
 //! Invariants: I-5 a server whose count of refused commands has grown lacks writes until its next full synchronization.
 
@@ -45,7 +46,7 @@ impl Software {
         self.redis >= Some((7, 0))
     }
 
-    /// Whether its append-only file has a base and further parts.
+    /// Whether the append-only file of this software has a base and further parts.
     pub(crate) fn has_files_in_parts(&self) -> bool {
         self.redis >= Some((7, 0))
     }
@@ -62,10 +63,12 @@ impl Software {
     }
 }
 
-/// The errors of each module, by the prefix of its commands: it may replicate one under another name.
+/// The errors of each module, by the prefix of its commands: a module may replicate a command under another
+/// name.
 pub(crate) type ModuleErrors = BTreeMap<String, u64>;
 
-/// Since Redis 6.2. Only the commands of modules have a dot in their names.
+/// The failed commands of each module, which Redis reports since 6.2. Only the commands of modules have a dot
+/// in their names.
 pub(super) fn module_errors(info: &ServerInfo) -> ModuleErrors {
     let errors = |(name, line): (&String, &String)| {
         let (module, _) = name.strip_prefix("cmdstat_")?.split_once('.')?;
@@ -81,7 +84,7 @@ pub(super) fn module_errors(info: &ServerInfo) -> ModuleErrors {
     sums
 }
 
-/// CONFIG RESETSTAT sets the counts to 0.
+/// By how much a count has grown. A lower count has been reset in between, as CONFIG RESETSTAT does.
 fn growth(now: u64, before: u64) -> u64 {
     now.checked_sub(before).unwrap_or(now)
 }
@@ -91,15 +94,16 @@ fn growth(now: u64, before: u64) -> u64 {
 #[serde(default)]
 pub(crate) struct RefusalRecord {
     run_id: String,
-    /// The last count of that process.
+    /// The last count of refused commands of the process `run_id`.
     pub(crate) count: u64,
-    /// The errors of modules at that time. None for a primary, where they change too often to be stored.
+    /// The errors of modules at the time of `count`. Empty for a primary, where they change too often to be
+    /// stored.
     failed_commands: ModuleErrors,
-    /// Its data lacks writes.
+    /// The data of the server lacks writes.
     has_refused: bool,
-    /// A module has failed there, and the primary that could explain it has stopped.
+    /// A module has failed on the server, and the primary that could explain the error has stopped.
     is_unexplained: bool,
-    /// Its software is older than that of its primary.
+    /// The software of the server is older than that of its primary.
     may_refuse: bool,
     full_sync: Option<FullSync>,
 }
@@ -110,7 +114,7 @@ pub(crate) struct RefusalRecord {
 enum FullSync {
     /// The server has restarted, and may continue from a snapshot that lacks writes.
     Due,
-    /// It cannot receive writes again without one.
+    /// The server cannot receive writes again without a full synchronization.
     Begun,
 }
 
@@ -183,7 +187,8 @@ impl RefusalRecord {
         (errors > of_modules || is_comparable).then_some(true)
     }
 
-    /// Follows its synchronization with a serving primary. `can_resume`: it has a replication id of the group.
+    /// Tracks the synchronization of the server with a serving primary. `can_resume`: the server has a
+    /// replication id of the group.
     pub(crate) fn note_link(
         &mut self,
         state: &ServerState,
@@ -206,12 +211,12 @@ impl RefusalRecord {
         }
     }
 
-    /// Whether its offset may include writes that it has not executed.
+    /// Whether the offset of the server may include writes that it has not executed.
     pub(crate) fn may_lack_writes(&self) -> bool {
         self.has_refused || self.is_unexplained
     }
 
-    /// Whether it has restarted with doubtful data, and has not replaced it since.
+    /// Whether the server has restarted with doubtful data, and has not replaced that data since.
     pub(crate) fn needs_full_sync(&self) -> bool {
         self.full_sync == Some(FullSync::Due)
     }

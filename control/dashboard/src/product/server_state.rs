@@ -54,9 +54,9 @@ pub(crate) struct Position {
 pub(crate) struct ReplicaLink {
     pub(crate) primary: String,
     pub(crate) is_up: bool,
-    /// It receives a snapshot.
+    /// The replica receives a snapshot.
     pub(crate) is_syncing: bool,
-    /// The time since it has received data, while it is connected.
+    /// The time since the replica last received data, while it is connected.
     pub(crate) idle_for: Option<Duration>,
     /// The time without a connection; `None`: this process has never had one.
     pub(crate) down_for: Option<Duration>,
@@ -114,19 +114,20 @@ pub(crate) struct ServerState {
     pub(crate) keys: u64,
     /// The keys that this process has deleted because they had expired, also while it loaded them.
     pub(crate) expired_keys: u64,
-    /// It has deleted keys or fields by itself, which adds to its append-only file.
+    /// The process has deleted keys or fields by itself, which adds to its append-only file.
     pub(crate) has_deleted: bool,
     pub(crate) is_loading: bool,
-    /// It evicts keys when it is full.
+    /// The server evicts keys when its memory is full.
     pub(crate) is_cache: bool,
-    /// It has evicted keys, and also does so as a replica.
+    /// The server has evicted keys, and also evicts as a replica.
     pub(crate) evicts_as_replica: bool,
-    /// `None`: it is a primary.
+    /// The connection to the primary of the server. `None` if the server is a primary.
     pub(crate) link: Option<ReplicaLink>,
     /// The replication id. Replicas before Redis 4.0 do not report it.
     pub(crate) history: Option<String>,
     pub(crate) offset: u64,
-    /// Where its history has left an earlier one: at a promotion, or at a start from a snapshot.
+    /// The position at which `history` has branched off an earlier id: at a promotion, or at a start from a
+    /// snapshot.
     pub(crate) branch: Option<Position>,
     /// The first offset from which a replica can continue without a snapshot.
     pub(crate) backlog_from: Option<u64>,
@@ -135,12 +136,12 @@ pub(crate) struct ServerState {
     pub(crate) possible_writes: Option<u64>,
     /// The size of its append-only file.
     pub(crate) aof_bytes: Option<u64>,
-    /// The part of that from its last rewrite.
+    /// The part of the append-only file that its last rewrite has written.
     pub(crate) aof_base: Option<u64>,
-    /// A rewrite of that file runs or waits.
+    /// A rewrite of the append-only file runs or is scheduled.
     pub(crate) is_rewriting: bool,
     pub(crate) persistence: Persistence,
-    /// It has forked, and cannot fork again before that process has ended.
+    /// The server has forked, and cannot fork again before the child process has ended.
     pub(crate) has_child: bool,
     /// The size of the files that it is loading.
     pub(crate) loading_bytes: Option<u64>,
@@ -230,22 +231,22 @@ impl ServerState {
         }
     }
 
-    /// The keys that it has loaded, if it has executed no write since.
+    /// The number of keys that the process has loaded, if it has executed no write since.
     pub(crate) fn loaded_keys(&self) -> u64 {
         self.keys.saturating_add(self.expired_keys)
     }
 
-    /// Whether it is a replica of this address.
+    /// Whether the server is a replica of this address.
     pub(crate) fn follows(&self, addr: &str) -> bool {
         self.link.as_ref().is_some_and(|link| link.primary == addr)
     }
 
-    /// Whether it is a replica with a connection.
+    /// Whether the server is a replica with a connection.
     pub(crate) fn is_linked(&self) -> bool {
         self.link.as_ref().is_some_and(|link| link.is_up)
     }
 
-    /// Whether it receives the writes of this server, perhaps through another replica.
+    /// Whether the server receives the writes of `primary` at `addr`, perhaps through another replica.
     pub(crate) fn replicates(&self, addr: &str, primary: &Self) -> bool {
         self.is_linked()
             && match &self.history {
@@ -254,7 +255,7 @@ impl ServerState {
             }
     }
 
-    /// Whether it can load the data of a primary, or continue without a snapshot.
+    /// Whether the server can load a snapshot of `primary`, or continue without a snapshot.
     pub(crate) fn can_follow(&self, primary: &Self) -> bool {
         let end = match &primary.branch {
             Some(branch) if self.history.as_ref() == Some(&branch.id) => Some(branch.offset),
@@ -308,7 +309,8 @@ fn possible_writes(info: &ServerInfo) -> Option<u64> {
     Some(info.iter().filter_map(calls).fold(0, u64::saturating_add))
 }
 
-/// Such a process has refused all writes.
+/// Whether a process has been a parked, read-only replica since its start. Such a process has refused all
+/// writes.
 fn is_parked_since_start(info: &ServerInfo) -> bool {
     let has_succeeded = |line: &String| {
         let field = |name| line.split(',').find_map(|field| field.strip_prefix(name));
@@ -321,7 +323,7 @@ fn is_parked_since_start(info: &ServerInfo) -> bool {
         && !changes.any(has_succeeded)
 }
 
-/// INFO has IPv6 addresses without brackets.
+/// Joins a host and a port. INFO has IPv6 addresses without brackets.
 fn join(host: &str, port: &str) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }

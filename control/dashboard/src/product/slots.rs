@@ -121,6 +121,9 @@ impl Product {
         Ok(changes)
     }
 
+    /// The slot with this number, unless it migrates. Only the steps of its migration may change a migrating
+    /// slot.
+    ///
     /// INVARIANT D-1.
     fn idle_slot(&self, id: u16) -> Result<&Slot, Refusal> {
         let slot = self.slot(id)?;

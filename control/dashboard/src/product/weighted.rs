@@ -82,7 +82,7 @@ pub fn plan_by_weight(product: &Product, weights: &[u64]) -> Result<RebalancePla
             group.weight -= slot.0;
             group.movable.remove(&slot);
         }
-        // It does not migrate a second time.
+        // The slot is not movable in its target, so it does not migrate a second time.
         if let Some(group) = groups.get_mut(&target) {
             group.weight += slot.0;
         }

@@ -13,15 +13,16 @@ use super::order::{Permit, Proof};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PrimaryState {
     Unasked,
-    /// It does not answer this dashboard.
+    /// The primary does not answer this dashboard.
     Silent,
-    /// It is the accepted process, and a primary.
+    /// The accepted process answers, and has the role of a primary.
     Serving,
-    /// It has the data, but is a replica: perhaps one with a connection to this server of its group.
+    /// The primary has the data, but has the role of a replica. The address is that of the server in its
+    /// group which it replicates, if there is one.
     Demoted(Option<String>),
-    /// It has restarted, and its data cannot be compared yet.
+    /// The primary has restarted, and its data cannot be compared yet.
     Undecided,
-    /// It lacks data that another server has, or only an operator can tell.
+    /// The primary lacks data that another server has, or only an operator can tell whether it does.
     Lost,
 }
 
@@ -32,30 +33,31 @@ pub(crate) enum ReplicaState {
     Silent,
     /// The primary does not serve the group, so this server is left as it is.
     Waiting,
-    /// It receives the writes of the primary.
+    /// The server receives the writes of the primary.
     Following,
-    /// It says so, but lacks writes that are older than [`BEHIND_MAX`](super::recent::BEHIND_MAX).
+    /// The server reports a connection to the primary, but lacks writes that are older than
+    /// [`BEHIND_MAX`](super::recent::BEHIND_MAX).
     Behind,
-    /// It receives the writes, but lacks keys of the primary.
+    /// The server receives the writes, but lacks keys of the primary.
     Incomplete,
-    /// It receives the writes, but has refused some.
+    /// The server receives the writes, but has refused some of them.
     Refusing,
-    /// It receives the data of the primary, or loads its own.
+    /// The server receives a snapshot of the primary, or loads its own file.
     Loading,
-    /// It follows the primary, but has no connection.
+    /// The server follows the primary, but has no connection.
     Disconnected,
-    /// It is a primary, or follows this other address.
+    /// The server is a primary (`None`), or follows this address instead of the primary of its group.
     Astray(Option<String>),
-    /// It does not follow, and may have the only copy of some keys.
+    /// The server does not receive the writes of the primary, and may have the only copy of some keys.
     OnlyCopy,
-    /// It cannot load the snapshots of the primary.
+    /// The server cannot load the snapshots of the primary.
     TooOld,
-    /// It is the same process as this server.
+    /// The server is the same process as the server at this other address.
     Twin(String),
 }
 
 impl ReplicaState {
-    /// Whether it receives the writes of the primary.
+    /// Whether the server receives the writes of the primary.
     pub(super) fn is_connected(&self) -> bool {
         matches!(self, Self::Following | Self::Behind | Self::Incomplete | Self::Refusing)
     }
@@ -68,7 +70,7 @@ pub(crate) enum RoleStep {
     Park(String),
     /// This server follows the primary.
     Follow(Permit),
-    /// This replica gets a snapshot of the primary, although it could continue.
+    /// This replica gets a snapshot of the primary, although a partial synchronization would be possible.
     Refill(String),
     /// The primary stops being a replica.
     Lead,
@@ -83,7 +85,7 @@ pub(crate) enum RoleStep {
 /// The result of [`compare`](super::compare).
 #[derive(Clone, Debug)]
 pub(crate) struct Comparison {
-    /// To be stored if it has changed.
+    /// The updated lineage. The caller stores it if it has changed.
     pub(crate) lineage: Lineage,
     pub(crate) primary: PrimaryState,
     /// All other servers, in the order of the group.
@@ -94,7 +96,8 @@ pub(crate) struct Comparison {
     pub(crate) current: BTreeSet<String>,
     /// The addresses of the members of the in-sync set, also if they have restarted.
     pub(crate) members: BTreeSet<String>,
-    /// The members of the in-sync set that have all acknowledged writes: they have kept running, or had each on their disks.
+    /// The members of the in-sync set that have all acknowledged writes: they have kept running, or had each
+    /// write on their disks.
     pub(crate) complete: BTreeSet<String>,
     /// For each replica, the servers whose writes it has, and why.
     pub(crate) proofs: BTreeMap<String, BTreeMap<String, Proof>>,
@@ -110,9 +113,10 @@ pub(crate) struct Comparison {
     pub(crate) awaited_member: Option<String>,
     /// Why the candidate does not take over by itself.
     pub(crate) obstacle: Option<Obstacle>,
-    /// The process of the primary has ended, and the candidate takes over without the timer.
+    /// The process of the primary has ended, so the candidate takes over before `failover_after` has passed.
     pub(crate) has_ended: bool,
-    /// The primary, if it is about to overwrite a server that is not parked yet. It must disconnect its replicas.
+    /// The address of the primary, if its snapshot is about to overwrite a server that is not parked yet. The
+    /// primary must then disconnect its replicas.
     pub(crate) harmful_sender: Option<String>,
     pub(crate) steps: Vec<RoleStep>,
 }

@@ -1,4 +1,4 @@
-//! Decides what happens next in an observed group. That changes nothing, not even the lineage.
+//! Decides what happens next in an observed group. Deciding changes nothing, not even the lineage.
 //!
 //! | file          | question                                        |
 //! |---------------|-------------------------------------------------|
@@ -100,14 +100,14 @@ impl Comparing<'_> {
                 || self.prove(own, other).is_some()
         };
         // A server outside of the in-sync set has no acknowledged write that all members lack.
-        let counts = |other: &str| {
+        let must_be_covered = |other: &str| {
             let is_member =
                 self.situation.members.as_ref().is_some_and(|all| all.contains_key(other));
             is_member || other == self.addr || !self.was_member(own)
         };
         let addrs = self.situation.group.servers.iter().map(|server| server.addr.as_str());
         self.state(own).is_some()
-            && addrs.filter(|other| *other != own && counts(other)).all(has_no_more)
+            && addrs.filter(|other| *other != own && must_be_covered(other)).all(has_no_more)
     }
 
     /// Whether clients may have got acknowledgements from a process that lacks earlier writes.
@@ -120,7 +120,7 @@ impl Comparing<'_> {
             && state.possible_writes != Some(0)
     }
 
-    /// Why no replica takes over by itself. `None`: the candidate may.
+    /// Why no replica takes over by itself. `None`: the candidate may take over.
     fn obstacle(&self, primary: &PrimaryState) -> Option<Obstacle> {
         let policy = self.situation.policy;
         // A restore gives the primary other data on purpose. A failover would undo it.

@@ -7,7 +7,8 @@ use super::recent::Recent;
 use super::{Comparison, Heir, PrimaryState, Recents};
 use crate::product::{Cause, Refusal, ServerState};
 
-/// If no dashboard has seen the primary lately, it is superseded by a replica that was connected so long ago.
+/// If no dashboard has seen the primary lately, a replica only supersedes the primary if it lost its
+/// connection less than this time ago.
 const UNSEEN_MAX: Duration = Duration::from_secs(80);
 
 /// A replica that is about to be promoted.
@@ -15,7 +16,7 @@ pub(crate) struct Succession<'a> {
     pub(crate) compared: &'a Comparison,
     pub(crate) recents: &'a Recents,
     pub(crate) addr: &'a str,
-    /// Its current answer, which may be later than the comparison.
+    /// The current answer of the replica, which may be newer than the comparison.
     pub(crate) state: &'a ServerState,
     pub(crate) cause: Cause,
     /// Whether this process is in the in-sync set. `None`: writes are not durable.
@@ -50,7 +51,8 @@ impl Succession<'_> {
     /// Refuses a replica that would not be chosen any more.
     fn check_unchanged(&self) -> Result<(), Refusal> {
         let addr = self.addr;
-        // INVARIANT I-2: it may have left since it was chosen. No set changes during a promotion.
+        // INVARIANT I-2. The replica may have left the in-sync set since it was chosen, and may then lack
+        // acknowledged writes. No set changes during a promotion.
         let has_refused = self.compared.lineage.has_refused(addr);
         let is_outside = self.is_member.is_some_and(|is_member| !is_member || has_refused);
         if is_outside && self.is_failover() {
@@ -63,6 +65,8 @@ impl Succession<'_> {
         Ok(())
     }
 
+    /// Whether the replica has restarted, and is the candidate because of the file that it has loaded.
+    ///
     /// INVARIANT I-8, I-9.
     fn was_chosen_for_its_file(&self) -> bool {
         let Comparison { candidate, has_candidate_restarted, .. } = self.compared;
@@ -80,7 +84,7 @@ impl Succession<'_> {
         let lineage = &self.compared.lineage;
         let is_primary = other == lineage.primary;
         let proof = self.compared.proof(self.addr, other);
-        // It gets all writes of the primary before it takes over.
+        // In a planned promotion, the heir gets all writes of the primary before it takes over.
         if self.cause == Cause::Planned
             && (is_primary || lineage.server(other).standing.is_covered())
         {
@@ -93,21 +97,23 @@ impl Succession<'_> {
         if is_primary { self.has_known_writes_of_primary() } else { proof == Some(Proof::Offsets) }
     }
 
-    /// Whether the old primary has no more than its last writes, which the failover reports as lost.
+    /// Whether the heir lacks at most the last writes of the old primary, which the failover reports as lost.
     fn has_known_writes_of_primary(&self) -> bool {
         let Comparison { lineage, primary, coverages, current, .. } = self.compared;
         let last = self.last_of_primary();
 
-        // If the primary may have run on for long without its replica, it keeps its data when it returns.
+        // A primary that may have run for long without this replica keeps its data when it returns.
         let down_for = self.state.link.as_ref().and_then(|link| link.down_for);
         let is_recent = last.is_some() || down_for.is_some_and(|time| time < UNSEEN_MAX);
 
-        // It also keeps writes that only another replica has received: in its memory, or in a file of unknown age.
+        // The old primary also keeps writes that only another replica has received. It may have them in its
+        // memory, or in a file of unknown age.
         let has_unknown_file = matches!(primary, PrimaryState::Lost | PrimaryState::Undecided)
             && !coverages.contains_key(&lineage.primary);
-        let own = self.offset();
+        let own_offset = self.offset();
         let may_have_more = last.map_or(has_unknown_file, |last| {
-            own < Some(last.replicated) || (has_unknown_file && own < Some(last.offset()))
+            own_offset < Some(last.replicated)
+                || (has_unknown_file && own_offset < Some(last.offset()))
         });
 
         is_recent

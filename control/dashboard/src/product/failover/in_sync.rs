@@ -20,7 +20,7 @@ pub(crate) struct Progress {
     pub(crate) offset: u64,
     pub(crate) is_primary: bool,
     pub(crate) is_following: bool,
-    /// The answer is not older.
+    /// The server has given this answer at this time or later.
     pub(crate) seen: Instant,
 }
 
@@ -65,7 +65,7 @@ pub(crate) type Marks = BTreeMap<String, Mark>;
 pub(crate) struct Mark {
     offset: u64,
     seen: Instant,
-    /// It has reached the one before in time.
+    /// The replica has reached its previous mark in time.
     was_prompt: bool,
 }
 
@@ -73,16 +73,16 @@ pub(crate) struct Mark {
 pub(crate) struct ReplicaView<'a> {
     pub(crate) server: &'a GroupServer,
     pub(crate) observation: Observation<'a>,
-    /// By its last answer to the leader.
+    /// The progress of the replica, by its last answer to the leader.
     pub(crate) own: Option<Progress>,
-    /// By its last answer to any proxy.
+    /// The progress of the replica, by its last answer to any proxy.
     pub(crate) witnessed: Option<Progress>,
     pub(crate) reach: Reach,
-    /// For how long it had been silent when the primary was last seen.
+    /// For how long the replica had been silent when the primary was last seen.
     pub(crate) silent_for: Duration,
-    /// Most observers are refused, and the primary has answered since.
+    /// The replica refuses the connections of most observers, and the primary has answered since.
     pub(crate) is_refusing: bool,
-    /// A failover has just waited for it, so the writes of its group must not wait again.
+    /// A failover has just waited for this server, so the writes of its group must not wait for it again.
     pub(crate) was_just_replaced: bool,
     pub(crate) is_maintained: bool,
 }
@@ -101,15 +101,16 @@ pub(crate) struct GroupView<'a> {
 /// How a replica follows the offsets of its primary.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pace {
-    /// It has reached two marks in time.
+    /// The replica has reached two marks in time.
     KeepsUp,
     Unsettled,
-    /// It has not reached its mark within the patience.
+    /// The replica has not reached its mark within [`GroupView::patience`].
     FallsBehind,
 }
 
 impl ReplicaView<'_> {
-    /// The answers to proxies only count if enough of them reach it.
+    /// The progress that the leader has seen, or else a proxy. The answers to proxies only count if at least
+    /// half of the proxies reach the replica.
     fn progress(&self) -> Option<&Progress> {
         match &self.own {
             None if self.reach == Reach::AtLeastHalf => self.witnessed.as_ref(),
@@ -119,7 +120,7 @@ impl ReplicaView<'_> {
 }
 
 impl GroupView<'_> {
-    /// The set that should follow `old`. `marks` are those of the last call.
+    /// The in-sync set that should replace `old`. `marks` are the marks of the last call, and are updated.
     pub(crate) fn next_set(&self, old: &InSyncSet, marks: &mut Marks) -> InSyncSet {
         let mut set = old.clone();
         let primary = &self.compared.lineage.primary;
@@ -181,13 +182,18 @@ impl GroupView<'_> {
         }
     }
 
-    /// INVARIANT I-9: after a full synchronization, the disk of a replica has its earlier data until a rewrite has ended.
+    /// Whether a replica that saves each write must not join yet, because its file is not current.
+    ///
+    /// INVARIANT I-9. After a full synchronization, the disk of a replica has its earlier data until a
+    /// rewrite has ended.
     fn awaits_first_rewrite(&self, replica: &ReplicaView<'_>) -> bool {
         let Observation::Answer(state) = replica.observation else { return false };
         let record = self.compared.lineage.files.get(&replica.server.addr);
         state.persistence.has_each_write() && !record.is_some_and(|record| record.is_file_of(state))
     }
 
+    /// Whether a replica leaves the set whatever its pace is.
+    ///
     /// `awaited_id` is the run id with which the replica is in the set.
     fn must_leave(&self, replica: &ReplicaView<'_>, awaited_id: Option<&String>) -> bool {
         if replica.is_maintained || self.compared.lineage.is_incomplete(&replica.server.addr) {
@@ -207,7 +213,8 @@ impl GroupView<'_> {
         }
     }
 
-    /// Whether the primary counts no further replica. The addresses that it lists may differ from those of the product.
+    /// Whether the primary lists no more replicas than answer and are connected to it. Only the numbers are
+    /// compared, because the addresses that the primary lists may differ from those of the product.
     fn lists_only_answering_replicas(&self) -> bool {
         let primary = &self.compared.lineage.primary;
         let replicas = self.compared.replicas.iter();
@@ -217,7 +224,8 @@ impl GroupView<'_> {
         (self.last_state)(primary).is_some_and(|state| state.replicas.len() <= connected)
     }
 
-    /// Lets proxies read the counts of refused commands, unless all awaited servers have the same software (INVARIANT I-5).
+    /// The known count of refused commands of each awaited server, which makes proxies check these counts.
+    /// The result is empty if all awaited servers have the same software (INVARIANT I-5).
     fn expected_refusals(&self, set: &InSyncSet) -> BTreeMap<String, u64> {
         let awaited = Vec::from_iter(set.members.keys().chain(set.joining.keys()));
         let states = awaited.iter().filter_map(|addr| (self.last_state)(addr));
@@ -233,7 +241,8 @@ impl GroupView<'_> {
     }
 }
 
-/// Servers before Redis 4.0 do not report their history.
+/// Whether a replica could be promoted at all. Servers before Redis 4.0 cannot, because they do not report
+/// their history.
 fn can_take_over(state: &ServerState) -> bool {
     let is_syncing = state.is_loading || state.link.as_ref().is_some_and(|link| link.is_syncing);
     state.priority != 0 && state.history.is_some() && state.role_refusal.is_none() && !is_syncing

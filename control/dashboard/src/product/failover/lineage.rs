@@ -18,14 +18,16 @@ use crate::product::server_state::{Position, ServerState};
 
 const SPANS_MAX: usize = 8;
 
-/// Fewer keys are not stored again when they shrink, because a queue would cause a write every second.
+/// Up to this number of keys, a lower number is not stored. Otherwise a queue that fills and empties would
+/// cause a write to the store every second.
 const FEW_KEYS: u64 = 1000;
 
 /// A replication id of the group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Span {
     id: String,
-    /// Later writes with this id do not belong to the group's data. `None`: it is the current one.
+    /// The last offset that belongs to the group's data: later writes with this id do not. `None` for the
+    /// current id.
     end: Option<u64>,
 }
 
@@ -33,19 +35,20 @@ struct Span {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Standing {
-    /// It may be the only copy of something.
+    /// The server may have the only copy of some data.
     #[default]
     Kept,
-    /// It was seen as a replica of the primary.
+    /// The server was seen as a replica of the primary.
     Copy,
-    /// A promotion has replaced it. What only this server has was reported as lost.
+    /// A promotion has replaced the data of the server. What only this server has was reported as lost.
     Superseded,
-    /// An operator has confirmed that it is replaced.
+    /// An operator has confirmed that the data of the server is replaced.
     Released,
 }
 
 impl Standing {
-    /// Whether the primary has all its writes that count, so that it may follow without a confirmation.
+    /// Whether the primary has all writes of the server that count, so that the server may follow without a
+    /// confirmation.
     pub(crate) fn is_covered(self) -> bool {
         matches!(self, Self::Copy | Self::Superseded)
     }
@@ -58,20 +61,23 @@ pub(crate) struct KnownServer {
     pub(crate) standing: Standing,
     /// The process that was last seen as a replica.
     pub(crate) run_id: String,
-    /// It was behind, or did not answer, while the primary answered.
+    /// The server was behind, or did not answer, while the primary answered.
     pub(crate) is_behind: bool,
-    /// It had fewer keys than its offset says: it was flushed, or has evicted some.
+    /// The server had fewer keys than its offset says: it was flushed, or has evicted keys.
     pub(crate) lacks_keys: bool,
-    /// Set while it waits for the snapshot of a primary that has restarted from a complete append-only file.
+    /// Set while the server waits for the snapshot of a primary that has restarted from a complete
+    /// append-only file.
     pub(crate) before_restart: Option<BeforeRestart>,
     /// The sizes of the files of the accepted primary and of this replica.
     pub(crate) file_sizes: Option<FileSizes>,
-    /// Its file was seen to grow unlike that of the primary. That also counts after their rewrites.
+    /// The file of the server was seen to grow unlike the file of the primary. This mark stays after both
+    /// files are rewritten.
     #[serde(alias = "uneven_files", deserialize_with = "files::read_mark")]
     pub(crate) has_uneven_files: bool,
     /// The file of the primary at a time when this server did not receive its writes any more.
     pub(crate) left_at: Option<FileSize>,
-    /// What a restarted primary contains of its file. Version 0.4.0 cannot read this form, so it has another name.
+    /// How much of this server's file a restarted primary has loaded. Version 0.4.0 cannot read this form, so
+    /// it is stored under another name.
     #[serde(rename = "loaded_by_primary", alias = "covered_file")]
     pub(crate) covered_file: Option<CoveredFile>,
     /// The keys of the primary after the last restart or promotion that may have lost writes of this server.
@@ -92,13 +98,15 @@ pub(crate) fn is_clearly_more(keys: u64, other: u64) -> bool {
 }
 
 impl KnownServer {
-    /// Whether a server with these keys has data that the group has lost, and its primary has not got much more since.
+    /// Whether a server with `keys` keys has data that the group has lost, and the primary has not gained
+    /// many more keys since.
     pub(crate) fn has_lost_keys(&self, keys: u64, keys_of_primary: u64) -> bool {
         self.surviving_keys.is_some_and(|left| is_clearly_more(keys, left))
             && keys > keys_of_primary / 2
     }
 
-    /// The primary may lack writes of this server. `surviving_keys` are those of a primary that is known to have lost some.
+    /// Protects the data of this server, because the primary may lack its writes. `surviving_keys` is the
+    /// number of keys of a primary that is known to have lost some.
     pub(crate) fn keep(&mut self, surviving_keys: Option<u64>) {
         if self.standing == Standing::Released {
             return;
@@ -112,14 +120,14 @@ impl KnownServer {
         self.forget_files();
     }
 
-    /// The primary has another file.
+    /// Forgets all file sizes, because the primary has another file.
     pub(crate) fn forget_files(&mut self) {
         self.file_sizes = None;
         self.left_at = None;
         self.covered_file = None;
     }
 
-    /// This process is a replica of the primary, and up to date.
+    /// The record of a process that is an up-to-date replica of the primary.
     pub(crate) fn copy(state: &ServerState) -> Self {
         Self { standing: Standing::Copy, run_id: state.run_id.clone(), ..Self::default() }
     }
@@ -139,20 +147,20 @@ pub(crate) struct Impostor {
 pub(crate) struct Heir {
     pub(crate) addr: String,
     pub(crate) run_id: String,
-    /// Its replication id as a replica.
+    /// The replication id that the heir had as a replica.
     pub(crate) history: Option<String>,
-    /// Where that has left an earlier one.
+    /// The position at which `history` has branched off an earlier replication id.
     pub(crate) branch: Option<Position>,
     pub(crate) keys: u64,
-    /// The last offset that the old primary had reported when it was chosen.
+    /// The last offset that the old primary had reported when the heir was chosen.
     pub(crate) primary_offset: u64,
-    /// Whether it has the group's data.
+    /// Whether the heir has the group's data.
     pub(crate) has_history: bool,
-    /// The servers whose data it replaces.
+    /// The servers whose data the heir replaces.
     pub(crate) superseded: Vec<String>,
-    /// It does not wait for the last writes, even if the primary answers.
+    /// The promotion does not wait for the last writes, even if the primary answers.
     pub(crate) is_forced: bool,
-    /// It takes over from a primary that serves, and gets all its writes.
+    /// The heir takes over from a primary that serves, and gets all writes of that primary.
     pub(crate) is_planned: bool,
 }
 
@@ -175,9 +183,9 @@ pub struct RestartLoss {
     pub time: u64,
     /// The primary.
     pub addr: String,
-    /// Its keys when it was last seen with its data.
+    /// The number of its keys when the primary was last seen with its data.
     pub keys_before: u64,
-    /// Its keys afterwards.
+    /// The number of keys with which the primary has returned.
     pub keys_after: u64,
 }
 
@@ -195,11 +203,11 @@ impl fmt::Display for RestartLoss {
 /// How much of the group's data a server has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Coverage {
-    /// It has all writes until this offset.
+    /// The server has all writes up to this offset.
     pub(crate) offset: u64,
-    /// It also has writes of an earlier primary that the group has dropped.
+    /// The server also has writes of an earlier primary that the group has dropped.
     pub(crate) has_diverged: bool,
-    /// It has executed writes as a primary, outside of the group.
+    /// The server has executed writes as a primary, outside of the group.
     pub(crate) has_own_writes: bool,
 }
 
@@ -208,24 +216,25 @@ pub(crate) struct Coverage {
 #[serde(default)]
 pub(crate) struct Lineage {
     pub(crate) group: u16,
-    /// Empty: nothing is known.
+    /// The address of the primary. Empty if nothing is known of the group.
     pub(crate) primary: String,
     /// The accepted process of the primary. Empty: none was seen.
     pub(crate) run_id: String,
-    /// About as many keys as it has.
+    /// Roughly the number of keys of the primary.
     pub(crate) keys: u64,
     spans: Vec<Span>,
-    /// By address.
+    /// What is known of each server other than the primary, by address.
     pub(crate) servers: BTreeMap<String, KnownServer>,
-    /// By address, also of the primary: it may refuse commands as soon as it is a replica.
+    /// The refused commands of each server, by address. The primary is included, because it may refuse
+    /// commands as soon as it is a replica.
     pub(crate) refusals: BTreeMap<String, RefusalRecord>,
-    /// By address, also of the primary.
+    /// The last known append-only file of each server including the primary, by address.
     pub(crate) files: BTreeMap<String, FileRecord>,
     pub(crate) impostor: Option<Impostor>,
     pub(crate) heir: Option<Heir>,
     /// Until this time, an operator restarts the primary from an older file on purpose. In seconds since 1970.
     pub(crate) restores_until: Option<u64>,
-    /// The last one.
+    /// The last loss of data by a restart of the primary.
     pub(crate) loss: Option<RestartLoss>,
 }
 
@@ -266,7 +275,7 @@ impl Lineage {
         self.servers.entry(addr.to_owned()).or_default().standing = standing;
     }
 
-    /// How much of the data a server has, by its replication ids. `None`: they do not show it.
+    /// How much of the group's data a server has, by its replication ids. `None` if the ids do not show that.
     pub(crate) fn coverage(&self, state: &ServerState) -> Option<Coverage> {
         let within = |id: &String, offset: u64| {
             let end = self.spans.iter().find(|span| span.id == *id)?.end.unwrap_or(u64::MAX);
@@ -300,10 +309,9 @@ impl Lineage {
         self.run_id.clone_from(&state.run_id);
         self.impostor = None;
         self.servers.remove(addr);
-        if state.keys / 2 >= self.keys
-            || (self.keys > FEW_KEYS && state.keys < self.keys / 2)
-            || self.keys == 0
-        {
+        let has_doubled = state.keys / 2 >= self.keys;
+        let has_halved = self.keys > FEW_KEYS && state.keys < self.keys / 2;
+        if has_doubled || has_halved || self.keys == 0 {
             self.keys = state.keys;
         }
         self.continue_with(state.history.as_ref(), state.branch.as_ref());
@@ -327,7 +335,7 @@ impl Lineage {
         self.spans.drain(..surplus);
     }
 
-    /// The promotion of the heir is stored: it is the primary.
+    /// Makes the heir the primary, after its promotion has been stored.
     pub(crate) fn inherit(&mut self, heir: Heir) {
         let file_sizes = self.file_sizes_after(&heir);
         let has_uneven_files = self.server(&heir.addr).has_uneven_files;
@@ -343,9 +351,10 @@ impl Lineage {
             },
         );
         self.servers.remove(&self.primary);
-        (self.impostor, self.restores_until) = (None, None);
+        self.impostor = None;
+        self.restores_until = None;
         if heir.has_history {
-            // It may have been a primary for a while.
+            // The heir may have been a primary for a while, and then has an id of its own.
             if self.spans.iter().all(|span| Some(&span.id) != heir.history.as_ref()) {
                 self.continue_with(heir.history.as_ref(), heir.branch.as_ref());
             }

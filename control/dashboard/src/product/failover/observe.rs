@@ -1,6 +1,7 @@
 //! Brings the lineage of a group up to date with the last answers of its servers.
 //!
-//! INVARIANT W-1: only this module and its files change the lineage. All other parts of a comparison can only read it.
+//! INVARIANT W-1: only the module `observe` and its submodules change the lineage of a group. All other parts
+//! of a comparison can only read the lineage.
 
 mod catch_up;
 mod files;
@@ -31,7 +32,7 @@ pub(super) struct Observed<'a> {
     pub(super) replicas: Vec<(String, ReplicaState)>,
 }
 
-/// Observes a group with this stored lineage. `None`: it has no server.
+/// Observes a group with this stored lineage. Returns `None` for a group without servers.
 pub(super) fn observe<'a>(situation: &'a Situation<'a>, stored: &Lineage) -> Option<Observed<'a>> {
     let (first, others) = situation.group.servers.split_first()?;
     let mut group = Comparing { situation, addr: &first.addr, others, lineage: stored.clone() };

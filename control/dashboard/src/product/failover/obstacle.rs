@@ -7,7 +7,8 @@ use thiserror::Error;
 
 use crate::product::Refusal;
 
-/// With durable writes, a group flaps if it has had so many failovers within `failover_pause` (INVARIANT F-5).
+/// With durable writes, a group flaps if it has had this many failovers within `failover_pause` (INVARIANT
+/// F-5).
 const LOSSLESS_FAILOVERS_MAX: usize = 3;
 
 /// Why no replica takes over by itself.
@@ -52,7 +53,7 @@ pub(crate) struct Circumstances {
     /// Only this dashboard can watch the primary, although the product has other proxies than its own.
     pub(crate) lacks_second_observer: bool,
     pub(crate) is_durable: bool,
-    /// The times of the group's automatic failovers, the last one last, in seconds since 1970.
+    /// The times of the group's automatic failovers in ascending order, in seconds since 1970.
     pub(crate) failovers: Vec<u64>,
     /// `failover_pause`.
     pub(crate) pause: Duration,
@@ -88,7 +89,7 @@ impl Circumstances {
         if self.lacks_second_observer {
             return Some(Obstacle::NoSecondObserver);
         }
-        // INVARIANT F-5.
+        // INVARIANT F-5. The pause keeps a group that flaps from losing writes in one failover after another.
         let permitted = if self.is_durable { LOSSLESS_FAILOVERS_MAX } else { 1 };
         let earliest = self.failovers.iter().nth_back(permitted - 1)?;
         let seconds = (earliest + self.pause.as_secs()).saturating_sub(self.now);

@@ -8,7 +8,8 @@
 //! | `disk.rs`    | the disk                      |
 //!
 //! Invariants:
-//! W-2 numbers of keys prove no order. They can only forbid that a server is trusted.
+//! W-2 numbers of keys never prove that one server has the writes of another. They can only forbid that a
+//! server is trusted.
 //! W-3 a server only gets the order to follow with a [`Permit`].
 
 mod disk;
@@ -24,17 +25,18 @@ use crate::product::server_state::ServerState;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Proof {
     Offsets,
-    /// It is a member of the in-sync set that has kept running.
+    /// The server is a member of the in-sync set that has kept running.
     Set,
     FileAndStream,
     Files,
-    /// The other server has only followed it, or was replaced by it.
+    /// The other server has only followed this server, or was replaced by it.
     Descent,
-    /// It was a member, and had each write on its disk before it confirmed it.
+    /// The server was a member, and had each write on its disk before it confirmed the write.
     Disk,
 }
 
-/// The data of this server may be replaced by that of its primary. Only [`Comparing::permit`] creates one.
+/// The permission to replace the data of a server by the data of its primary. Only [`Comparing::permit`]
+/// creates one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Permit {
     addr: String,
@@ -52,7 +54,7 @@ impl Permit {
 }
 
 impl Comparing<'_> {
-    /// Why the server `own` has all writes of `other`. `None`: it has not, or that is unknown.
+    /// Why the server `own` has all writes of `other`. `None` if it lacks some, or if that is unknown.
     pub(crate) fn prove(&self, own: &str, other: &str) -> Option<Proof> {
         if self.covers_by_offsets(own, other) {
             return Some(Proof::Offsets);

@@ -24,7 +24,7 @@ pub(crate) const BEHIND_MAX: Duration = Duration::from_secs(10);
 /// The writes that a replica has not received, as far as they are known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Loss {
-    /// Their size in the replication stream.
+    /// The size of these writes in the replication stream.
     pub(crate) bytes: u64,
     /// The time for which the replica was behind, in milliseconds.
     pub(crate) ms: u64,
@@ -42,19 +42,20 @@ impl fmt::Display for Loss {
 pub(crate) struct Recent {
     pub(crate) run_id: String,
     pub(crate) keys: u64,
-    /// Its append-only file, if that had all its writes.
+    /// The size of the append-only file, if the file had all writes of the process.
     pub(crate) file: Option<FileSize>,
-    /// It has no append-only file, saves no snapshot when it stops, and waits for its connected replicas.
+    /// The process has no append-only file, saves no snapshot when it stops, and waits for its connected
+    /// replicas before it stops.
     stops_unsaved: bool,
     /// Each offset with the last time at which it was seen.
     offsets: VecDeque<(Instant, u64)>,
     answers: u64,
     pub(crate) history: Option<String>,
-    /// Its history has left an earlier one.
+    /// The history of the process has branched off an earlier one.
     pub(crate) has_branch: bool,
-    /// It has been a replica since.
+    /// The process has been a replica since its last answer as a primary.
     pub(crate) has_followed: bool,
-    /// It has never had a replica. The first one changes its replication id.
+    /// The process has never had a replica. Its first replica changes its replication id.
     pub(crate) is_unreplicated: bool,
     /// The highest offset that one of its replicas has reported.
     pub(crate) replicated: u64,
@@ -70,7 +71,8 @@ impl Recent {
         self.answers += 1;
         self.is_unreplicated = state.backlog_from.is_none();
         self.history.clone_from(&state.history);
-        (self.has_branch, self.has_followed) = (state.branch.is_some(), false);
+        self.has_branch = state.branch.is_some();
+        self.has_followed = false;
         while self.offsets.back().is_some_and(|(_, last)| *last >= state.offset) {
             self.offsets.pop_back();
         }
@@ -79,7 +81,8 @@ impl Recent {
         self.offsets.drain(..surplus);
     }
 
-    /// Whether no file can have writes that its replicas lack. The snapshot of a stop can, if a link has just failed.
+    /// Whether the process leaves no file with writes that its replicas lack. A snapshot that is saved at a
+    /// stop can have such writes, if a link has just failed.
     pub(crate) fn keeps_no_more_than_replicas(&self) -> bool {
         self.stops_unsaved
     }
@@ -184,7 +187,7 @@ impl Recents {
         self.settled_file(addr).is_some()
     }
 
-    /// The size that this file had some seconds ago, or when it was first seen.
+    /// The size that the append-only file at an address had some seconds ago, or when it was first seen.
     pub(crate) fn settled_file(&self, addr: &str) -> Option<FileSize> {
         Some(self.sources.get(addr)?.current_file?.size)
     }
@@ -194,7 +197,7 @@ impl Recents {
         self.sources.get(addr)?.earlier_writer.as_deref()
     }
 
-    /// Forgets all other servers.
+    /// Forgets each server whose address `is_known` rejects.
     pub(crate) fn retain(&mut self, is_known: impl Fn(&String) -> bool) {
         self.runs.retain(|addr, _| is_known(addr));
         self.sources.retain(|addr, _| is_known(addr));

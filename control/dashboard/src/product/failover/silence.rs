@@ -6,7 +6,7 @@
 //! observer 3   (does not respond to the leader)                    does not count
 //! ```
 //!
-//! Pure: the caller asks the observers and passes the time.
+//! This module does no I/O: the caller asks the observers and passes the time.
 //!
 //! Invariants:
 //! F-1 a server is dead only if more than half of all known observers have had no answer from it for the required
@@ -68,7 +68,7 @@ impl Silence {
         self.silent_for(after) * 2 > self.known
     }
 
-    /// The number of observers without an answer for so long.
+    /// The number of observers that have had no answer for at least `time`.
     #[must_use]
     pub fn silent_for(&self, time: Duration) -> usize {
         let times = self

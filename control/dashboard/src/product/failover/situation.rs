@@ -12,9 +12,9 @@ use crate::product::server_state::ServerState;
 /// The last answer of a server.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Observation<'a> {
-    /// There is no recent one.
+    /// The server has not been asked recently.
     Unasked,
-    /// It has not answered for so long.
+    /// The server has not answered for this time.
     Silent(Duration),
     Answer(&'a ServerState),
 }
@@ -33,7 +33,7 @@ pub(crate) struct Policy {
     pub(crate) may_be_full: bool,
     /// Why no replica replaces a dead primary.
     pub(crate) obstacle_if_dead: Option<Obstacle>,
-    /// Why none replaces a primary that has returned without its data.
+    /// Why no replica replaces a primary that has returned without its data.
     pub(crate) obstacle_if_lost: Option<Obstacle>,
 }
 

@@ -9,7 +9,7 @@ use super::{Flaw, Server};
 /// The time that the dashboard needs to find a restart and to park the replicas.
 const SYNC_DELAY_MIN: Duration = Duration::from_secs(3);
 
-/// A primary with so many replicas that sends its snapshot before they can be parked.
+/// The flaw of a primary that would send its snapshot to its `replicas` before they can be parked.
 pub(super) fn fast_sync(Server { addr, state }: Server<'_>, replicas: usize) -> Option<Flaw> {
     let has_short_delay = state.sync_delay.is_some_and(|delay| delay < SYNC_DELAY_MIN);
     let settings = if has_short_delay && replicas > 0 {
@@ -28,9 +28,9 @@ pub(super) fn fast_sync(Server { addr, state }: Server<'_>, replicas: usize) -> 
 
 /// A server without persistence that writes a snapshot for each backup, move and new replica.
 pub(super) fn old_snapshot(Server { addr, state }: Server<'_>) -> Option<Flaw> {
-    let is_left =
+    let leaves_snapshot =
         state.profile.syncs_by_file && state.profile.stops_unsaved && state.aof_bytes.is_none();
-    is_left.then(|| {
+    leaves_snapshot.then(|| {
         Flaw::warning(
             ProblemKind::OldSnapshot,
             format!(

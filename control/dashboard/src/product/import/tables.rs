@@ -117,7 +117,8 @@ impl Product {
     }
 }
 
-/// A slot with a source is migrating, also if it is locked: other proxies may have moved keys already.
+/// The stored slot for the form that a proxy has. A slot with a source is migrating, also if it is locked:
+/// other proxies may have moved keys already.
 fn slot_of(form: &SlotForm, primaries: &BTreeMap<&String, u16>) -> Slot {
     let group = primaries.get(&form.backend_addr).copied().unwrap_or_default();
     let Some(source) = primaries.get(&form.migrate_from) else {

@@ -1,8 +1,8 @@
 //! Which replica takes over from a primary that is dead, or has lost its data.
 //!
-//! The one with the highest offset, then one that has room and a working disk, then the lowest priority number (0: never), then one
-//! in the data center of the old primary.
-//! One that has refused commands ranks last.
+//! The replica with the highest offset wins. Among equal offsets, the order is: enough memory and a working
+//! disk, no maintenance, the lowest priority number (0: never), and the data center of the old primary. A
+//! replica that has refused commands ranks last.
 //!
 //! Invariants:
 //! F-2 a primary that still sends data to a replica is not replaced.
@@ -30,9 +30,9 @@ const REPLICA_PING_PERIOD: Duration = Duration::from_secs(10);
 /// The replica that takes over.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// Its address.
+    /// The address of the replica.
     pub addr: String,
-    /// Its replication offset.
+    /// The replication offset of the replica.
     pub offset: u64,
 }
 
@@ -40,17 +40,17 @@ pub struct Candidate {
 /// later ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// A replica that has refused commands lacks writes, whatever its offset says.
+    /// A replica that has refused commands may lack writes, whatever its offset says.
     has_refused: bool,
     /// The highest offset loses the fewest writes.
     offset: Reverse<u64>,
-    /// As a primary, it would evict keys or refuse writes.
+    /// As a primary, the replica would evict keys or refuse writes.
     would_lose: bool,
     is_maintained: bool,
     priority: u64,
-    /// It is in another data center than the old primary.
+    /// The replica is in another data center than the old primary.
     is_distant: bool,
-    /// Its position in the group, which breaks a tie.
+    /// The position of the replica in the group, which breaks a tie.
     place: usize,
 }
 
@@ -110,7 +110,8 @@ impl Comparing<'_> {
         let is_chained = self.others.iter().any(|other| state.follows(&other.addr));
         let is_replica = state.follows(self.addr) || (self.coverage(addr).is_some() && !is_chained);
         let is_recent = |idle_for: Duration| {
-            // A full primary is silent to all new connections, however healthy it is. So it gets the time for its next PING.
+            // A primary at its `maxclients` answers no new connection, however healthy it is. So it gets the
+            // time to send its next PING to the replica.
             let awaits_ping =
                 self.situation.policy.may_be_full && idle_for <= REPLICA_PING_PERIOD + ROUNDING;
             awaits_ping || idle_for + ROUNDING < silent_for
@@ -145,23 +146,24 @@ impl Comparing<'_> {
 
         let has_refused = self.lineage().has_refused(&server.addr);
         let is_heir = self.lineage().heir.as_ref().is_some_and(|heir| heir.addr == server.addr);
-        let has_all = self.recent().is_some_and(|last| offset >= last.offset());
-        let has_enough = has_all || has_refused || self.situation.members.is_some();
+        let has_last_offset = self.recent().is_some_and(|last| offset >= last.offset());
+        let has_enough = has_last_offset || has_refused || self.situation.members.is_some();
         // Migrations do not wait for a replica that is not marked as synchronized, so it may
         // lack keys that have moved.
-        let may_lack_mark = has_enough && !self.situation.is_migrating;
-        if !(is_synced(server) || is_heir || may_lack_mark) {
+        let needs_no_sync_mark = has_enough && !self.situation.is_migrating;
+        if !(is_synced(server) || is_heir || needs_no_sync_mark) {
             return Err(Ineligible::NotSynced);
         }
         if self.situation.members.is_none() && self.is_left_behind(&server.addr, state, offset) {
             return Err(Ineligible::LeftBehind);
         }
-        // The promotion of a replica that lags would discard the newer data in the primary's file.
+        // The file that the primary is loading may have newer data, which the promotion of a replica that
+        // lags would discard.
         let is_primary_loading = self.state(self.addr).is_some_and(|primary| primary.is_loading);
         if is_primary_loading && !self.is_caught_up(&server.addr) {
             return Err(Ineligible::PrimaryLoading);
         }
-        // With this priority, the operator has ruled out its promotion.
+        // With the priority 0, the operator has ruled out the promotion of this replica.
         if state.priority == 0 {
             return Err(Ineligible::PriorityZero);
         }

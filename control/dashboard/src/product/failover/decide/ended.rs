@@ -1,8 +1,10 @@
 //! Whether a primary that refuses connections is replaced before `failover_after`.
 //!
 //! Invariants:
-//! F-24 a primary has ended if most observers were refused twice, and afterwards no replica is connected to it.
-//! F-25 it is only replaced early if its quick restart would save no acknowledged write.
+//! F-24 the process of a primary has ended if it has refused the connections of most observers twice, and
+//! afterwards no replica is connected to it.
+//! F-25 a primary whose process has ended is only replaced before `failover_after` if its quick restart would
+//! save no acknowledged write.
 
 use crate::product::failover::observe::Comparing;
 use crate::product::failover::recent::Recent;
@@ -20,7 +22,8 @@ impl Comparing<'_> {
 
     /// Whether a replica is still connected to the primary, which then has not ended.
     ///
-    /// INVARIANT F-24. The idle time of a link has only whole seconds, so F-2 cannot see this.
+    /// INVARIANT F-24. Redis reports the idle time of a link in whole seconds, so the check for F-2 cannot
+    /// see such a connection this early.
     fn is_fed_by_primary(&self, state: &ServerState) -> bool {
         #[cfg(feature = "sim")]
         if crate::sim::has_defect(crate::sim::Defect::TrustedRefusal) {
@@ -31,8 +34,8 @@ impl Comparing<'_> {
 
     /// Whether a restart of the primary would bring back no write that the candidate lacks.
     ///
-    /// INVARIANT F-25. With durable writes, the candidate has all of them, and
-    /// a restarted primary would yield to it.
+    /// INVARIANT F-25. With durable writes, the candidate has all acknowledged writes, and a restarted
+    /// primary would yield to the candidate.
     fn restart_saves_nothing(&self, candidate: &Candidate) -> bool {
         #[cfg(feature = "sim")]
         if crate::sim::has_defect(crate::sim::Defect::UnawaitedFile) {

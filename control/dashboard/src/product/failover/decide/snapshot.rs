@@ -1,7 +1,8 @@
 //! Whether the snapshot that a primary is about to send would destroy data (INVARIANT F-13).
 //!
-//! Parking needs several answers of the replica within `repl-diskless-sync-delay`. A replica can be too slow for that, or
-//! unreachable for the dashboard. The delay begins again whenever the primary disconnects its replicas, which needs none of them.
+//! Parking needs several answers of the replica within `repl-diskless-sync-delay`. A replica can be too slow
+//! for that, or unreachable for the dashboard. But the delay begins again whenever the primary disconnects
+//! its replicas, and that needs no answer of a replica.
 
 use crate::product::failover::lineage::Standing;
 use crate::product::failover::observe::Comparing;
@@ -16,7 +17,7 @@ impl Comparing<'_> {
         if state.replicas.iter().all(|(_, is_online)| *is_online) {
             return false;
         }
-        let is_unknown = |addr: &String| match (self.situation.observation)(addr) {
+        let is_unseen = |addr: &String| match (self.situation.observation)(addr) {
             Observation::Answer(_) => false,
             Observation::Silent(_) => true,
             // In a new group, nothing suggests a restart.
@@ -24,16 +25,16 @@ impl Comparing<'_> {
         };
         let is_at_risk = |addr: &String, may_have_more: bool| {
             steps.iter().any(|step| matches!(step, RoleStep::Park(parked) if parked == addr))
-                || (may_have_more && is_unknown(addr))
+                || (may_have_more && is_unseen(addr))
         };
         let standing = |addr| self.lineage().server(addr).standing;
         let mut others = self.others.iter().map(|other| &other.addr);
         match primary {
-            // It may list a replica under another address than the product has.
+            // The primary may list a replica under another address than the product has.
             PrimaryState::Lost | PrimaryState::Undecided => {
                 others.any(|addr| is_at_risk(addr, standing(addr) != Standing::Released))
             }
-            // Its other replicas must stay connected.
+            // All replicas of the primary must be at risk, because a healthy replica has to stay connected.
             PrimaryState::Serving => {
                 // Both times are whole seconds.
                 let started = self.situation.now.saturating_sub(state.uptime.as_secs() + 1);

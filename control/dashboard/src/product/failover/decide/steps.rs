@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! F-12 a server only gets the order to follow a primary that answers and has the group's data.
-//! F-13 a replica is parked while the process at its primary's address lacks data that the replica has. Until then, that process
-//! is kept from sending its snapshot.
+//! F-13 a replica is parked while the process at its primary's address lacks data that the replica has. Until
+//! the replica is parked, that process is kept from sending its snapshot.
 
 use coordinator::codis3::{GroupServer, SyncState};
 
@@ -24,6 +24,10 @@ impl Comparing<'_> {
         successor: Option<&Candidate>,
         has_ended: bool,
     ) -> Vec<RoleStep> {
+        debug_assert!(
+            self.others.iter().map(|server| &server.addr).eq(replicas.iter().map(|(addr, _)| addr)),
+            "a replica must not get the steps for the verdict of another one"
+        );
         let policy = self.situation.policy;
         let is_dead = policy.dead_for.is_some() || has_ended;
         let needs_successor = is_dead || *primary == PrimaryState::Lost;
@@ -38,6 +42,10 @@ impl Comparing<'_> {
         let mut steps = Vec::new();
         for (server, (addr, verdict)) in self.others.iter().zip(replicas) {
             let Some(state) = self.state(addr) else { continue };
+            debug_assert!(
+                *primary == PrimaryState::Serving || *verdict == ReplicaState::Waiting,
+                "a server must not be told to follow a primary that does not serve (F-12)"
+            );
             // INVARIANT F-13. A replica that connects to a primary without the data would load
             // its snapshot, and so delete what may be the last copy. Parking prevents that.
             let is_at_risk = self.is_at_risk(primary, state, verdict, may_restart);
@@ -47,8 +55,8 @@ impl Comparing<'_> {
             }
             if !self.is_promoting() {
                 steps.extend(self.replica_steps(server, state, verdict));
-                // Without a failover, clients write to the primary that has lost its data. They
-                // must not read other data from this replica.
+                // Without a failover, clients may use the primary that has lost its data. They must not read
+                // different data from this replica.
                 if *primary == PrimaryState::Lost
                     && successor.is_none()
                     && server.replica_group
@@ -61,8 +69,8 @@ impl Comparing<'_> {
         if self.is_promoting() {
             return steps;
         }
-        // The primary follows another server, and may have writes of that server. The next
-        // synchronization would overwrite them.
+        // If the primary follows another server, it may have writes of that server. Its next synchronization
+        // could overwrite them.
         if *primary == PrimaryState::Lost && self.is_exposed(self.addr) {
             steps.push(RoleStep::Park(self.addr.to_owned()));
         }
@@ -80,8 +88,8 @@ impl Comparing<'_> {
         steps
     }
 
-    /// A primary that answers again is only replaced without a loss. For that, the candidate needs
-    /// a connection over which it can catch up.
+    /// Whether the candidate can get the writes that a lossless promotion needs. A primary that serves again
+    /// is only replaced without a loss, so the candidate must then be connected.
     fn can_catch_up(&self, primary: &PrimaryState, candidate: &Candidate) -> bool {
         *primary != PrimaryState::Serving
             || self.state(&candidate.addr).is_some_and(ServerState::is_linked)
@@ -102,7 +110,8 @@ impl Comparing<'_> {
             PrimaryState::Lost | PrimaryState::Undecided => true,
             // Before Redis 4.0, a parked replica forgets its offset.
             PrimaryState::Silent if may_primary_restart => replica.history.is_some(),
-            // If it follows a server outside of the group, nothing shows that this server has its data.
+            // If the replica follows a server outside of the group, nothing shows that the followed server
+            // has the replica's data.
             PrimaryState::Silent | PrimaryState::Unasked | PrimaryState::Demoted(_) => {
                 let mut servers = self.situation.group.servers.iter();
                 self.situation.policy.repairs_roles
@@ -111,17 +120,22 @@ impl Comparing<'_> {
         }
     }
 
-    /// Whether a server would replace its data with whatever the server that it follows has next.
+    /// Whether a server waits for a connection, and would then replace its data with whatever the followed
+    /// server has.
     fn is_exposed(&self, addr: &str) -> bool {
         let Some(state) = self.state(addr) else { return false };
-        let waits = state.link.as_ref().is_some_and(|link| !link.is_up && link.primary != PARKED);
-        // INVARIANT I-8: the latest writes may have deleted all keys.
+        let awaits_connection =
+            state.link.as_ref().is_some_and(|link| !link.is_up && link.primary != PARKED);
+        // INVARIANT I-8. An empty member is protected, too, because the latest writes may have deleted all
+        // keys.
         let is_member =
             self.situation.members.as_ref().is_some_and(|members| members.contains_key(addr));
-        waits && (state.keys > 0 || is_member) && !state.is_loading
+        awaits_connection && (state.keys > 0 || is_member) && !state.is_loading
     }
 
-    /// The steps for a server that answers. INVARIANT F-12: only a serving primary leads to these verdicts.
+    /// The steps for a server that answers and should be a replica.
+    ///
+    /// INVARIANT F-12. Only a serving primary leads to the verdicts for which the server is told to follow.
     fn replica_steps(
         &self,
         server: &GroupServer,
@@ -145,7 +159,8 @@ impl Comparing<'_> {
             ReplicaState::Following | ReplicaState::Behind if !is_synced(server) => {
                 SyncState::Synced
             }
-            // Nobody has requested its synchronization, and proxies do not read from a primary.
+            // The server is a primary, and nobody has requested its synchronization. It needs no mark,
+            // because proxies do not read from a primary.
             _ if old_mark == SyncState::Nothing && state.link.is_none() && !should_follow => {
                 old_mark
             }

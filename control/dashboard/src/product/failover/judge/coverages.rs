@@ -1,4 +1,4 @@
-//! How much of the group's data a server has by its replication ids, and how old that is.
+//! How much of the group's data a server has by its replication ids, and how old its data is.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use crate::product::failover::observe::Comparing;
 use crate::product::failover::recent::BEHIND_MAX;
 use crate::product::server_state::{PARKED, ServerState};
 
-/// If no dashboard has ever seen the primary, a replica may have lost its connection so long before it was found dead.
+/// If no dashboard has ever seen the primary, a replica only takes over if it has lost its connection at most
+/// this long before the primary fell silent.
 const DISCONNECTED_MAX: Duration = Duration::from_secs(70);
 
 /// Why a replica may not take over by itself. Each text follows the address of the replica.
@@ -59,14 +60,15 @@ impl Comparing<'_> {
                 .coverage(state)
                 .or_else(|| self.coverage_before_restart(addr, state));
         }
-        // Without a replication id: the process has followed the accepted primary, and no other one since.
+        // A replica without a replication id has the data if its process has followed the accepted primary,
+        // and no other primary since.
         let known = self.lineage().server(addr);
         let link = state.link.as_ref()?;
-        let is_other =
+        let is_primary_replaced =
             self.state(self.addr).is_some_and(|primary| primary.run_id != self.lineage().run_id);
         let has_data = (known.standing, &known.run_id) == (Standing::Copy, &state.run_id)
             && (link.primary == self.addr || link.primary == PARKED)
-            && !(link.is_syncing || (link.is_up && is_other));
+            && !(link.is_syncing || (link.is_up && is_primary_replaced));
         has_data.then_some(Coverage {
             offset: state.offset,
             has_diverged: false,
@@ -85,7 +87,7 @@ impl Comparing<'_> {
         let Some((coverage, state)) = self.coverage(addr).zip(self.state(addr)) else {
             return Err(self.why_without_coverage(addr));
         };
-        // It may have been flushed after the last answer of the primary.
+        // The replica may have been flushed after the last answer of the primary.
         let is_emptied = self.recent().is_some_and(|last| {
             last.offset() == state.offset
                 && last.history == state.history
@@ -139,11 +141,11 @@ impl Comparing<'_> {
     /// With durable writes, fails for a process that may lack acknowledged writes.
     pub(crate) fn check_in_sync(&self, addr: &str, state: &ServerState) -> Result<(), Ineligible> {
         let Some(members) = &self.situation.members else { return Ok(()) };
-        // INVARIANT I-5. A refused command counts in its offset, but is missing from its data.
+        // INVARIANT I-5. A refused command counts in the offset of the replica, but is missing from its data.
         if self.lineage().has_refused(addr) {
             return Err(Ineligible::RefusedCommands);
         }
-        // INVARIANT I-2. Writes have only waited for the processes in the set.
+        // INVARIANT I-2. Only the processes in the set are known to have all acknowledged writes.
         if members.get(addr) != Some(&state.run_id) {
             return Err(Ineligible::NotInSync);
         }

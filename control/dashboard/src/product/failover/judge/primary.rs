@@ -1,6 +1,7 @@
 //! Whether the process at the address of a primary has the group's data.
 //!
-//! Invariants: W-4 a primary that starts parked is compared before anything changes its file, and then gets its role.
+//! Invariants: W-4 a primary that starts parked is compared with the other servers before anything changes
+//! its file, and only then gets its role.
 
 use crate::product::failover::lineage::Standing;
 use crate::product::failover::observe::Comparing;
@@ -10,17 +11,18 @@ use crate::product::server_state::{PARKED, ServerState};
 /// What has become of a primary that answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PrimaryFinding {
-    /// It is the accepted process, and has been a primary since.
+    /// The accepted process answers, and has been a primary since it was accepted.
     Unchanged,
-    /// It loads its data, or a server that may have more does not answer.
+    /// The primary loads its data, or a server that may have more data does not answer.
     Undecided,
-    /// An operator has restarted it from an older file on purpose.
+    /// An operator has restarted the primary from an older file on purpose.
     Restored,
     /// Another server has more of the group's data, or only an operator can tell.
     LacksData,
-    /// It is a replica, perhaps with a connection to this server of its group.
+    /// The primary has the role of a replica. The address is that of the server in its group which it
+    /// replicates, if there is one.
     Demoted(Option<String>),
-    /// It has restarted or was a replica, and no other server is known to have more.
+    /// The primary has restarted or was a replica, and no other server is known to have more data.
     Changed,
 }
 
@@ -30,11 +32,11 @@ impl Comparing<'_> {
         if self.is_unchanged(state) {
             return PrimaryFinding::Unchanged;
         }
-        // Half of a file says nothing about its data.
+        // A process that is still loading cannot be compared.
         if state.is_loading {
             return PrimaryFinding::Undecided;
         }
-        // The operator wants the older data, so the rules below must not replace it.
+        // The operator wants the older data, so the rules below must not reject the primary for it.
         if self.is_announced_restore(state) {
             return PrimaryFinding::Restored;
         }
@@ -48,7 +50,7 @@ impl Comparing<'_> {
         if self.awaited_member().is_some() {
             return PrimaryFinding::Undecided;
         }
-        // All members have restarted, and another one has later writes (I-8).
+        // Another member has restarted, too, and has later writes (I-8) or the only intact file (W-6).
         if self.latest_member().is_some() {
             return PrimaryFinding::LacksData;
         }
@@ -90,7 +92,7 @@ impl Comparing<'_> {
         // A process with an unknown branch was a replica of another server in between.
         // An id without a branch comes with a new backlog.
         let is_continuous = state.branch.is_none() || self.lineage().coverage(state).is_some();
-        // A promotion parks it for a moment.
+        // A promotion parks the old primary for a moment.
         let is_primary = state.link.is_none() || (self.is_promoting() && state.follows(PARKED));
         state.run_id == self.lineage().run_id
             && is_primary
@@ -103,7 +105,8 @@ impl Comparing<'_> {
         self.lineage().impostor.as_ref().is_some_and(|impostor| impostor.run_id == state.run_id)
     }
 
-    /// Whether this is the process that an operator has announced. An empty one has not found its file.
+    /// Whether this is the process whose restore an operator has announced. An empty process does not count,
+    /// because it has not found its file.
     fn is_announced_restore(&self, state: &ServerState) -> bool {
         self.lineage().restores_until.is_some()
             && state.run_id != self.lineage().run_id

@@ -9,7 +9,8 @@ use crate::product::server_state::{PARKED, ServerState};
 const KEY_BYTES_MIN: u64 = 7;
 
 impl Comparing<'_> {
-    /// Judges a server. `serving` is the answer of the primary, if that serves. The first rule that applies decides.
+    /// Judges a server that should be a replica. `serving` is the answer of the primary, if the primary
+    /// serves. The first rule that applies decides.
     pub(crate) fn judge_replica(&self, addr: &str, serving: Option<&ServerState>) -> ReplicaState {
         let state = match (self.situation.observation)(addr) {
             Observation::Unasked => return ReplicaState::Unasked,
@@ -26,7 +27,8 @@ impl Comparing<'_> {
         if state.is_loading {
             return ReplicaState::Loading;
         }
-        // Following would replace its data, and nothing proves that the primary has them (W-3).
+        // Following would replace the data of the server, and nothing proves that the primary has its writes
+        // (W-3).
         if self.permit(addr, state).is_none() {
             return ReplicaState::OnlyCopy;
         }
@@ -52,7 +54,7 @@ impl Comparing<'_> {
         primary: &ServerState,
     ) -> ReplicaState {
         let lacks_keys = self.lacks_keys(addr, state, primary);
-        // It also refuses writes when it is full, and no synchronization ends that.
+        // A replica also refuses writes when its memory is full, and no synchronization ends that.
         let is_full = lacks_keys && state.evicts_as_replica;
         if self.lineage().has_refused(addr) && !is_full {
             ReplicaState::Refusing

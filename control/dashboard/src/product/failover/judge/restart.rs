@@ -1,9 +1,12 @@
 //! Which server has the data of a group whose primary has restarted, as after a power failure.
 //!
 //! Invariants:
-//! I-8 after a restart of all members, the one with the latest writes serves. Another one only follows it with a proof.
-//! W-5 a member that has kept running serves without a comparison.
-//! W-6 if no proof orders the members, an intact file beats a damaged one. Then `strict` serves nothing.
+//! I-8 after a restart of all members of the in-sync set, the member with the latest writes serves. Another
+//! member only follows it with a proof that no write is lost.
+//! W-5 if the primary has restarted, a member of the in-sync set that has kept running serves without a
+//! comparison.
+//! W-6 if no proof orders the restarted members of the in-sync set, an intact file beats a damaged one. If
+//! that does not decide either, the mode `strict` serves nothing.
 
 use std::time::Duration;
 
@@ -16,7 +19,8 @@ use crate::product::server_state::ServerState;
 const EXPIRY_TIME: Duration = Duration::from_secs(2);
 
 impl Comparing<'_> {
-    /// The other members of the set, with their run ids, if the primary has restarted. An operator may have released some.
+    /// The other members of the in-sync set with their run ids, if the primary has restarted. Members that an
+    /// operator has released are left out.
     fn other_members(&self) -> impl Iterator<Item = (&String, &String)> {
         let members = self.situation.members.as_ref().filter(|members| {
             let is_member = |state: &ServerState| members.get(self.addr) == Some(&state.run_id);
@@ -61,12 +65,12 @@ impl Comparing<'_> {
             return None;
         }
         let primary = self.state(self.addr)?;
-        let is_open = self.has_restarted(self.addr) && !primary.is_linked();
-        if !is_open || self.has_running_member(primary) {
+        let is_order_open = self.has_restarted(self.addr) && !primary.is_linked();
+        if !is_order_open || self.has_running_member(primary) {
             return None;
         }
 
-        let covered = |own: &str| {
+        let covered_count = |own: &str| {
             self.answering().filter(|(other, _)| self.prove(own, other).is_some()).count()
         };
         let later = self.answering().filter(|(addr, state)| {
@@ -74,7 +78,7 @@ impl Comparing<'_> {
                 && self.is_later_than_primary(addr)
                 && !(self.situation.is_strict && self.unordered_member(addr).is_some())
         });
-        later.map(|(addr, _)| addr).max_by_key(|addr| covered(addr))
+        later.map(|(addr, _)| addr).max_by_key(|addr| covered_count(addr))
     }
 
     fn may_take_over_from_file(&self, addr: &str, state: &ServerState) -> bool {
@@ -89,13 +93,13 @@ impl Comparing<'_> {
             && (self.prove(addr, self.addr).is_some() || self.has_better_file(addr, self.addr))
     }
 
-    /// Whether `own` was a member and has an intact file, while `other` has none (INVARIANT W-6).
-    /// That only decides who serves: the other server is kept.
+    /// Whether `own` was a member and has an intact file, while `other` has none (INVARIANT W-6). The better
+    /// file only decides who serves: the data of `other` is kept.
     fn has_better_file(&self, own: &str, other: &str) -> bool {
         self.was_member(own) && self.is_intact(own) && !self.is_intact(other)
     }
 
-    /// A member with keys of which nothing shows that `own` has its writes.
+    /// A member that has keys, and whose writes the server `own` is not proven to have.
     pub(crate) fn unordered_member(&self, own: &str) -> Option<&str> {
         let primary = self.state(self.addr)?;
         let others = self.other_members().map(|(addr, _)| addr.as_str());
@@ -141,7 +145,7 @@ impl Comparing<'_> {
 
     /// Whether a primary without a replication id serves, although nothing proves that it has the stream of a replica.
     fn may_have_writes_of(&self, addr: &str, other: &ServerState) -> bool {
-        // INVARIANT W-5: a replica with all known writes is safer than a file of unknown size.
+        // INVARIANT W-5. A replica with all known writes is safer than a file of unknown size.
         let has_successor = self.situation.is_guarded
             && self.recent().is_some()
             && !self.has_run_between(self.addr)
@@ -156,7 +160,8 @@ impl Comparing<'_> {
 
     /// Whether a changed primary must not serve, because `copy` may have the data that it lacks.
     ///
-    /// INVARIANT W-2: an empty or much smaller primary needs an operator. An intact file may have far fewer keys than an older copy.
+    /// INVARIANT W-2. An empty or much smaller primary needs an operator, because it would overwrite the
+    /// copy. But an intact file is trusted, since it may rightly have far fewer keys than an older copy.
     fn is_distrusted_beside(&self, copy: &ServerState, primary: &ServerState) -> bool {
         if self.lineage().impostor.is_some() {
             return true;

@@ -10,8 +10,8 @@ use crate::product::server_state::ServerState;
 /// The snapshot of a server without keys has about 90 bytes.
 const EMPTY_SNAPSHOT_BYTES_MAX: u64 = 128;
 
-/// A file is recorded again when its part after the base has doubled, or has grown by so much and by an eighth of the file. So
-/// a rewritten file is shorter than its record.
+/// A file is recorded again when its part after the base has doubled, or has grown both by this many bytes
+/// and by an eighth of the file. So a rewritten file is shorter than its record.
 const RECORD_STEP_BYTES: u64 = 8 << 20;
 
 /// After a rewrite or a synchronization, only one of two files gets a SELECT.
@@ -21,17 +21,19 @@ const SELECT_BYTES_MAX: u64 = 25;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FileSize {
     pub(crate) bytes: u64,
-    /// `aof_base_size`, which changes with each rewrite. After a restart, it lacks the writes during that rewrite.
+    /// `aof_base_size`, which changes with each rewrite. After a restart, the value lacks the writes during
+    /// the last rewrite.
     pub(crate) base: u64,
 }
 
 impl FileSize {
-    /// `None`: the server has no append-only file.
+    /// The current size of a server's file. `None` if the server has no append-only file.
     pub(crate) fn of(state: &ServerState) -> Option<Self> {
         Some(Self { bytes: state.aof_bytes?, base: state.aof_base.unwrap_or(0) })
     }
 
-    /// This size as an earlier process has counted it. One that starts without files does not count its empty snapshot.
+    /// This size as an earlier process has counted it. A process that starts without files does not count its
+    /// empty snapshot.
     pub(crate) fn counted_like(self, earlier: Self) -> Self {
         if earlier.base == 0 && self.base <= EMPTY_SNAPSHOT_BYTES_MAX {
             return Self { bytes: self.bytes.saturating_sub(self.base), base: 0 };
@@ -55,7 +57,7 @@ pub(crate) struct FileRecord {
     pub(crate) size: FileSize,
     /// Each write was on the disk before the process confirmed it.
     pub(crate) has_each_write: bool,
-    /// The next process may load another file.
+    /// A rewrite runs, so the next process may load another file.
     pub(crate) is_rewriting: bool,
     /// The server has other data now, after a full synchronization. Its disk has this file until a rewrite has ended.
     pub(crate) is_outdated: bool,
@@ -93,10 +95,10 @@ impl FileRecord {
 pub(crate) struct FileSizes {
     primary: u64,
     replica: u64,
-    /// Their `aof_base_size`.
+    /// The `aof_base_size` of the primary and of the replica.
     bases: (Option<u64>, Option<u64>),
-    /// By how much the size of the primary may be wrong. A busy group is rarely seen with equal offsets, so the bytes between
-    /// them count as writes, although some may be messages.
+    /// By how much the size of the primary may be wrong. A busy group is rarely seen with equal offsets, so
+    /// the bytes between the two offsets count as writes, although some may be published messages.
     #[serde(default)]
     pub(crate) margin: u64,
 }
@@ -141,7 +143,8 @@ impl FileSizes {
         if is_better { later } else { self }
     }
 
-    /// From the sizes of the replica that becomes the primary: those of the old primary.
+    /// Converts the sizes of a replica that becomes the primary to the sizes of the old primary as its
+    /// replica.
     pub(super) fn swapped(self) -> Self {
         let bases = (self.bases.1, self.bases.0);
         Self { primary: self.replica, replica: self.primary, bases, ..self }
@@ -162,9 +165,10 @@ impl FileSizes {
 /// How far the file that a restarted primary has loaded reaches, in sizes of the file of a server that is kept.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CoveredFile {
-    /// From the stored size of that file to the size that has the same writes as the primary.
+    /// From the stored size of the kept server's file to the size at which it has the same writes as the
+    /// primary.
     pub(crate) bytes: RangeInclusive<u64>,
-    /// The `aof_base_size` with which they were counted.
+    /// The `aof_base_size` with which `bytes` were counted.
     pub(crate) base: Option<u64>,
     /// See [`FileSizes::margin`].
     #[serde(default)]

@@ -1,7 +1,7 @@
 //! Brings a stored lineage up to date, before any server is judged by it.
 //!
-//! The group may have other servers or another primary now. And the primary may have stopped before its replication id was
-//! stored: that happens up to a second after the id has changed.
+//! The group may have other servers or another primary now. The primary may also have stopped before its
+//! replication id was stored, because an id is stored up to a second after it has changed.
 
 use super::Comparing;
 use crate::product::failover::lineage::{KnownServer, Standing};
@@ -25,7 +25,8 @@ impl Comparing<'_> {
         let is_new = self.lineage.primary.is_empty();
         let old = self.lineage.primary.clone();
         let present = self.state(addr).filter(|state| state.link.is_none() && !state.is_loading);
-        // ORDER: its history shows which of the other servers are copies.
+        // ORDER: the primary is accepted first, because its history shows which of the other servers are
+        // copies.
         let first = present.filter(|state| is_new && state.keys > 0);
         if let Some(state) = first {
             self.lineage.accept(addr, state);
@@ -38,7 +39,7 @@ impl Comparing<'_> {
             {
                 continue;
             }
-            // Its synchronization was requested before it was known here.
+            // The synchronization of the server was requested before the lineage knew the server.
             let is_released = !is_synced(server) || state.is_some_and(|state| state.follows(addr));
             let standing = match state.and_then(|state| self.lineage.coverage(state)) {
                 Some(coverage) if !coverage.has_diverged && !coverage.has_own_writes => {
@@ -56,7 +57,7 @@ impl Comparing<'_> {
         }
     }
 
-    /// Sentinels or another dashboard have changed the primary.
+    /// Accepts a primary that Sentinels or another dashboard have chosen.
     fn follow_other_program(&mut self, old: &str, state: &ServerState) {
         let was_copy = self.lineage.server(self.addr).standing == Standing::Copy && state.keys > 0;
         let has_history = was_copy || self.lineage.coverage(state).is_some();
@@ -71,7 +72,7 @@ impl Comparing<'_> {
         self.lineage.accept(self.addr, state);
     }
 
-    /// The primary was never seen with data. Its replicas show the history if they agree.
+    /// Takes the history of a primary that was never seen with data from its replicas, if they agree.
     fn learn_from_replicas(&mut self) {
         let is_unasked =
             |addr: &str| matches!((self.situation.observation)(addr), Observation::Unasked);
@@ -96,7 +97,8 @@ impl Comparing<'_> {
         }
     }
 
-    /// Takes the last replication id of a primary that has stopped from a replica, if only that one still shows it.
+    /// Takes the last replication id of a stopped primary from a replica, if only the replica still shows
+    /// that id.
     fn learn_unstored_id(&mut self) {
         let lineage = &self.lineage;
         let present = self.state(self.addr);
@@ -130,7 +132,7 @@ impl Comparing<'_> {
         self.lineage.keys = run.keys;
         self.lineage.begin_with(first.history.clone());
         let copies: Vec<_> =
-            self.answering().filter(|(_, one)| one.history == first.history).collect();
+            self.answering().filter(|(_, state)| state.history == first.history).collect();
         for (addr, state) in copies {
             self.lineage.servers.insert(addr.to_owned(), KnownServer::copy(state));
         }
@@ -141,7 +143,7 @@ impl Comparing<'_> {
         if run.history == replica.history {
             return !run.has_branch || self.lineage.primary.is_empty();
         }
-        // The first replica changes the id.
+        // A primary gets a new replication id when its first replica connects.
         let is_linked = replica.follows(self.addr) && replica.is_linked();
         run.is_unreplicated
             && run.replicated == 0

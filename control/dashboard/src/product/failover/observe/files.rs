@@ -30,7 +30,10 @@ impl Comparing<'_> {
         }
     }
 
-    /// After a full synchronization, the disk has the earlier file until its rewrite has ended. The stored sizes are right for that.
+    /// Whether a server has replaced its recorded file.
+    ///
+    /// After a full synchronization, the disk has the earlier file until the rewrite has ended. The stored
+    /// sizes stay valid for that time.
     fn has_new_file(&self, addr: &str) -> bool {
         let record = self.state(addr).zip(self.lineage.files.get(addr));
         self.situation.recents.has_current_file(addr)
@@ -85,7 +88,7 @@ impl Comparing<'_> {
                 let connected = self.answering().filter(|(_, state)| is_connected(state));
                 primary.replicas.len() <= connected.count()
             }
-            // Without the history, it cannot continue where it has stopped.
+            // Without the history, the server cannot continue where it has stopped.
             Observation::Answer(_) => !verdict.is_connected() && self.coverage(addr).is_none(),
         };
         let has_current_file = self.situation.recents.has_current_file(self.addr);

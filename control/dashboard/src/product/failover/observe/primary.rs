@@ -37,6 +37,10 @@ impl Comparing<'_> {
     }
 
     fn accept_restore(&mut self, state: &ServerState) -> PrimaryState {
+        debug_assert!(
+            self.lineage.restores_until.is_some(),
+            "only an announced restore may discard the history of the group"
+        );
         self.lineage.restores_until = None;
         self.lineage.keys = 0;
         self.lineage.begin_with(None);
@@ -47,10 +51,11 @@ impl Comparing<'_> {
         self.accept(state)
     }
 
-    /// `leader` is the server of the group that the primary replicates now.
+    /// Notes that the primary has the role of a replica. `leader` is the server of the group that it
+    /// replicates now.
     fn note_demotion(&mut self, state: &ServerState, leader: Option<String>) -> PrimaryState {
         let has_history = self.lineage.coverage(state).is_some();
-        // It has copied that server, which will replace it.
+        // The primary has copied the leader, which will replace it. So its own data is gone.
         if leader.is_some() && !has_history && self.lineage.keys > 0 {
             self.note_loss(state, false);
         }
@@ -63,6 +68,7 @@ impl Comparing<'_> {
 
     /// Accepts a primary that has restarted or was a replica. Each server whose writes it is not proven to have is kept.
     fn accept_changed(&mut self, state: &ServerState) -> PrimaryState {
+        debug_assert!(!state.is_loading, "a process that still loads must not be accepted");
         // ORDER: all findings rest on the lineage of the previous process.
         let has_restarted = self.has_restarted(self.addr);
         let has_history = self.lineage.coverage(state).is_some();
@@ -101,11 +107,14 @@ impl Comparing<'_> {
         known
     }
 
-    /// An append-only file has no replication id. The best replicas can still take over if the primary crashes again.
+    /// The position of a replica that was up to date when the primary restarted.
+    ///
+    /// An append-only file has no replication id. With this position, the best replicas can still take over
+    /// if the primary crashes again.
     fn place_before_restart(&self, addr: &str, proof: Proof) -> Option<BeforeRestart> {
         let state = self.state(addr)?;
         if self.lineage.coverage(state).is_none() {
-            // It may be from the restart before.
+            // The data of the replica may be from before the previous restart.
             return self.lineage.server(addr).before_restart;
         }
         let offset = |state| self.lineage.coverage(state).map(|coverage| coverage.offset);
@@ -121,7 +130,7 @@ impl Comparing<'_> {
 
     /// Accepts a process as the one that has the group's data.
     ///
-    /// INVARIANT W-4: a parked process only gets its role when this is stored.
+    /// INVARIANT W-4. A parked process only gets its role after its acceptance has been stored.
     fn accept(&mut self, state: &ServerState) -> PrimaryState {
         let serving = self.serve(state);
         if state.link.is_some() { PrimaryState::Demoted(None) } else { serving }
@@ -129,7 +138,8 @@ impl Comparing<'_> {
 
     fn serve(&mut self, state: &ServerState) -> PrimaryState {
         self.lineage.accept(self.addr, state);
-        // A promotion that was given up may have detached its replica. After a loss, that is no copy any more.
+        // A promotion that was given up may have detached its replica. After a loss, that replica is no copy
+        // any more.
         if !self.is_promoting()
             && let Some(heir) = self.lineage.heir.take()
             && heir.has_history

@@ -44,7 +44,8 @@ impl Comparing<'_> {
             return self.judge_replica(addr, None);
         };
         if let Some(known) = self.lineage.servers.get_mut(addr) {
-            // Offsets do not show that it falls behind: they only count from the first connection of a replica.
+            // Offsets do not show that such a replica falls behind, because the primary only counts them from
+            // the first connection of a replica. So the position expires.
             let now = self.situation.now;
             known.before_restart.take_if(|before| now > before.time + BEHIND_MAX.as_secs());
         }
@@ -82,7 +83,8 @@ impl Comparing<'_> {
         let known = self.lineage.servers.entry(addr.to_owned()).or_default();
         known.is_behind |= is_behind;
         if *verdict == ReplicaState::OnlyCopy {
-            // Also after a restart, when its replication ids no longer show it.
+            // The stored standing also protects the server after a restart, when its replication ids no
+            // longer show that it has the only copy.
             known.standing = Standing::Kept;
         }
     }

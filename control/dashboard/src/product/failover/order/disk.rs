@@ -34,7 +34,9 @@ impl Comparing<'_> {
             && (addr == self.addr || self.lineage().server(addr).standing == Standing::Copy)
     }
 
-    /// INVARIANT W-2: a file can be intact by its size, and still be the wrong one.
+    /// Whether another member has loaded clearly more keys than this server.
+    ///
+    /// INVARIANT W-2. A file can be intact by its size, and still be the wrong file.
     fn is_much_smaller_than_members(&self, addr: &str) -> bool {
         let keys = |addr: &str| self.state(addr).map_or(0, ServerState::loaded_keys);
         let mut members = self.situation.members.iter().flatten();
@@ -44,7 +46,7 @@ impl Comparing<'_> {
     /// Whether a restarted server has loaded its recorded file, with at least the recorded size. That size lags, so an intact
     /// file may still lack writes.
     pub(crate) fn is_intact(&self, addr: &str) -> bool {
-        // A new disk has no writes at all. In a new group, that can be the recorded size.
+        // The file on a new disk has no writes at all. In a new group, it can still reach the recorded size.
         let has_writes = |file: Measurement| file.keys > 0 || file.size.bytes > file.size.base;
         self.has_restarted(addr)
             && !self.situation.recents.has_followed(addr)
@@ -90,7 +92,7 @@ impl Comparing<'_> {
         if let Some(file) = self.untouched_file(addr) {
             return Some(file);
         }
-        // Otherwise its memory has other data than its file.
+        // A file that is not current has other data than the memory of the server.
         if self.situation.recents.has_current_file(addr) { Measurement::of(state) } else { None }
     }
 

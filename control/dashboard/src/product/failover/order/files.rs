@@ -28,7 +28,8 @@ impl FileEnd {
         }
     }
 
-    /// Of a file that grows unlike that of the primary. It only shows on which side of the stored size it ends.
+    /// This end, for a file that grows unlike that of the primary. Such a file only shows on which side of
+    /// the stored size it ends.
     fn uneven(self, stored: Self) -> Self {
         if self.mark == stored.mark {
             return self;
@@ -74,7 +75,8 @@ impl Comparing<'_> {
             || current.is_some_and(|(ours, theirs)| ours.is_like(theirs))
     }
 
-    /// The files of a server that the new process of the primary contains. That is stored if the server is kept.
+    /// The sizes of a server's file whose writes the new process of the primary has loaded. The result is
+    /// stored if the server is kept.
     pub(crate) fn covered_file(&self, addr: &str) -> Option<CoveredFile> {
         let known = self.lineage().server(addr);
         let sizes = self.stored_sizes(addr)?;
@@ -100,8 +102,9 @@ impl Comparing<'_> {
 
     /// Whether a kept server follows without a proof, because the primary had deleted expired keys before it was measured.
     ///
-    /// Otherwise no ordinary restart with such keys would end without an operator. As after a failover, the last writes of the
-    /// primary may be lost, and an event says so. None of them was durable, because the server was no member.
+    /// Without this exception, every ordinary restart with expired keys would need an operator. As after a
+    /// failover, the last writes of the primary may be lost, and an event says so. None of these writes was
+    /// durable, because the server was no member.
     pub(super) fn is_given_up(&self, addr: &str, state: &ServerState) -> bool {
         let covered = self.lineage().server(addr).covered_file;
         covered.is_some_and(|covered| covered.has_deletions && self.fits(addr, state, &covered))

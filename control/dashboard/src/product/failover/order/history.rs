@@ -5,7 +5,7 @@ use crate::product::failover::observe::Comparing;
 use crate::product::server_state::ServerState;
 
 impl Comparing<'_> {
-    /// Both have one replication history, and `other` ends no later.
+    /// Whether both servers have the same replication history, and `other` ends no later than `own`.
     pub(super) fn covers_by_offsets(&self, own: &str, other: &str) -> bool {
         let Some((ours, theirs)) = self.coverage(own).zip(self.last_offset(other)) else {
             return false;
@@ -14,11 +14,13 @@ impl Comparing<'_> {
         self.serves(own) || (ours.offset >= theirs && !self.lineage().is_incomplete(own))
     }
 
-    /// Where the data of a server ends. `None`: it has, or may get, writes that this offset does not show.
+    /// The offset at which the data of a server ends. `None` if the server has, or may get, writes that this
+    /// offset does not show.
     pub(super) fn last_offset(&self, addr: &str) -> Option<u64> {
         let coverage = self.coverage(addr)?;
-        // A server that has restarted as a primary deletes expired keys, which are writes, too. Clients only write to the one
-        // at the address of the primary, and with durable writes get no acknowledgement.
+        // A server that has restarted as a primary deletes expired keys, and these deletions are writes, too.
+        // Clients only write to the server at the address of the primary, and with durable writes they get no
+        // acknowledgement.
         let has_only_deleted = if addr == self.addr {
             self.situation.members.is_some()
         } else {
@@ -27,11 +29,16 @@ impl Comparing<'_> {
         let has_own_writes =
             coverage.has_own_writes && !(has_only_deleted && self.has_restarted(addr));
         let is_restored = addr == self.addr && self.lineage().restores_until.is_some();
-        let is_open = coverage.has_diverged || has_own_writes || is_restored || self.serves(addr);
-        (!is_open).then_some(coverage.offset)
+        let may_have_more =
+            coverage.has_diverged || has_own_writes || is_restored || self.serves(addr);
+        (!may_have_more).then_some(coverage.offset)
     }
 
-    /// INVARIANT I-2: whatever else `other` has was not acknowledged. If it has more keys, it lacks the latest deletions.
+    /// Whether `own` is a replica in the in-sync set that has kept running, and `other` has only data of the
+    /// group.
+    ///
+    /// INVARIANT I-2. Whatever else `other` has was not acknowledged. If `other` has more keys, it lacks the
+    /// latest deletions.
     pub(super) fn covers_as_member(&self, own: &str, other: &str) -> bool {
         own != self.addr
             && self.is_complete_member(own)
@@ -39,7 +46,7 @@ impl Comparing<'_> {
             && self.lineage().restores_until.is_none()
     }
 
-    /// `own` is the primary, and has lost nothing since `other` has last received a write.
+    /// Whether `own` is the primary, and has lost nothing since `other` last received a write.
     pub(super) fn covers_by_descent(&self, own: &str, other: &str) -> bool {
         let Some(primary) = self.state(self.addr) else { return false };
         if own != self.addr || !self.is_of_group(other) {
@@ -59,7 +66,7 @@ impl Comparing<'_> {
         let followers = self.answering().filter(|(_, state)| state.follows(addr)).count();
         let is_stranger =
             |state: &ServerState| state.link.is_none() && state.replicas.len() > followers;
-        // If it has the history, its offset decides.
+        // If the server has the history, the proof by offsets decides instead.
         self.coverage(addr).is_none() && !self.state(addr).is_some_and(is_stranger)
     }
 
@@ -72,10 +79,11 @@ impl Comparing<'_> {
             && !self.has_run_between(self.addr)
     }
 
-    /// Whether the new process of the primary has loaded all that it had when a server stopped receiving its writes.
+    /// Whether the new process of the primary has loaded all writes that the primary had when this server
+    /// stopped receiving them.
     fn has_left_earlier(&self, addr: &str) -> bool {
         let Some(left_at) = self.lineage().server(addr).left_at else { return false };
-        // It may have synchronized again while no dashboard was leading.
+        // The server may have synchronized again while no dashboard was leading.
         let may_have_returned = self.state(addr).is_some() && !self.has_recorded_file(addr);
         !may_have_returned
             && self.exact_file(self.addr).is_some_and(|loaded| loaded.contains(left_at))

@@ -1,14 +1,15 @@
 //! The proof from the file of a restarted primary, and the stream that a running replica has received.
 //!
-//! The file grows with the replication stream, except for messages. This needs a dashboard that remembers the last answer of
-//! the previous process.
+//! The file grows with the replication stream, except for published messages. The proof needs a dashboard
+//! that remembers the last answer of the previous process.
 
 use crate::product::failover::lineage::files::FileSize;
 use crate::product::failover::observe::Comparing;
 use crate::product::failover::recent::Recent;
 use crate::product::server_state::ServerState;
 
-/// What a stream can have more than a file at its end: a PING, the REPLCONF GETACK of a shutdown, or both.
+/// The bytes by which a stream can be longer than a file at its end: a PING, the REPLCONF GETACK of a
+/// shutdown, or both.
 const STREAM_SURPLUS_BYTES: [u64; 3] = [14, 37, 14 + 37];
 
 impl Comparing<'_> {
@@ -23,7 +24,8 @@ impl Comparing<'_> {
             && self.reaches_stream_of(other)
     }
 
-    /// Whether the file of the restarted primary is long enough for what a replica has received. It may have grown since the start.
+    /// Whether the file of the restarted primary is long enough for what a replica has received. The file may
+    /// have grown since the restart.
     pub(crate) fn reaches_stream_of(&self, addr: &str) -> bool {
         let Some((last, growth)) = self.growth_since_last_answer() else { return false };
         let Some(coverage) = self.coverage(addr) else { return false };
@@ -48,14 +50,15 @@ impl Comparing<'_> {
             || self.has_acknowledged_writes_on_disk(self.addr)
     }
 
-    /// The last answer of the previous primary, and by how much its file is longer now. `None`: it is shorter, or another one.
+    /// The last answer of the previous process of the primary, and by how much the file has grown since.
+    /// `None` if the file is shorter, or is another file.
     fn growth_since_last_answer(&self) -> Option<(&Recent, u64)> {
         let (last, state) = self.recent().zip(self.state(self.addr))?;
         // A restart does not bring back the data that an impostor has lacked.
         let is_next = self.has_restarted(self.addr)
             && self.lineage().impostor.is_none()
             && !self.situation.recents.has_followed(self.addr);
-        // INVARIANT W-2.
+        // INVARIANT W-2. A file with less than half of the keys is not trusted, however long it is.
         if !is_next || state.loaded_keys() < last.keys / 2 {
             return None;
         }

@@ -10,14 +10,14 @@ use crate::product::server_state::ServerState;
 /// With `appendfsync everysec`, a write is on the disk after this time.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
-/// A settled size lags no further, because a busy server rewrites its file every few seconds.
+/// A settled size lags by at most this many bytes, because a busy server rewrites its file every few seconds.
 const UNSETTLED_BYTES_MAX: u64 = 16 << 20;
 
 /// Follows the size of a file with a delay of one to two [`SETTLE_TIME`]s.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SettledSize {
     pub(super) size: FileSize,
-    /// The next one, and when the file had it.
+    /// The next settled size, and the time at which the file had that size.
     next: (FileSize, Instant),
 }
 
@@ -42,9 +42,10 @@ impl SettledSize {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Measurement {
     pub(crate) size: FileSize,
-    /// The expired keys whose deletions are a part of that size. Their bytes are unknown.
+    /// The number of expired keys whose deletions are a part of `size`. The bytes of these deletions are
+    /// unknown.
     pub(crate) deletions: u64,
-    /// The keys before these deletions.
+    /// The number of keys before the expired ones were deleted.
     pub(crate) keys: u64,
 }
 
@@ -56,7 +57,7 @@ impl Measurement {
         }
         let mut size = FileSize::of(state)?;
         if !state.software.has_files_in_parts() {
-            // It reports the whole file as its base.
+            // A server before Redis 7.0 reports the whole file as its base.
             size.base = 0;
         }
         let deletions = if state.has_deleted { state.expired_keys.max(1) } else { 0 };
@@ -68,26 +69,27 @@ impl Measurement {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Source {
     run_id: String,
-    /// The size of its files while it was loading them.
+    /// The size of the files that the process reported while it was loading them.
     loading_bytes: Option<u64>,
     has_loaded: bool,
-    /// Its file when it was first seen, if that was before its first write.
+    /// The file when the process was first seen, if that was before its first write.
     pub(super) loaded: Option<Measurement>,
-    /// It has been connected to a primary, so it may have replaced the data of its file.
+    /// The process has been connected to a primary, so it may have replaced the data of its file.
     pub(super) has_followed: bool,
-    /// It has changed its file, or may have.
+    /// The process has changed its file, or may have changed it.
     has_written: bool,
-    /// The run id of the last earlier process at this address that had done so.
+    /// The run id of the last earlier process at this address that may have changed the file.
     pub(super) earlier_writer: Option<String>,
-    /// `None` without a file that has its data. After a full synchronization, its disk has the earlier file until a rewrite has
-    /// ended, and INFO reports the size of that.
+    /// The size of the file, or `None` if no file has the data of the process. After a full synchronization,
+    /// the disk has the earlier file until a rewrite has ended, and INFO reports the size of the earlier
+    /// file.
     pub(super) current_file: Option<SettledSize>,
-    /// At its last answer, it was a primary or a connected replica.
+    /// At its last answer, the process was a primary or a connected replica.
     was_attached: bool,
     history: Option<String>,
     /// The address from which this process has received the id with a snapshot.
     pub(super) primary: Option<String>,
-    /// Its possible writes, and the first offset at which it had so many.
+    /// The number of commands that may have changed keys, and the first offset at which that number was seen.
     pub(super) writes: Option<(u64, u64)>,
 }
 
@@ -144,7 +146,8 @@ impl Source {
         }
     }
 
-    /// INFO does not say why a rewrite runs. One that is found right after a connection may be the first.
+    /// Notes the size of the file, if the file is current. INFO does not say why a rewrite runs, so a rewrite
+    /// that is found right after a connection may be the first one after a synchronization.
     fn note_file(&mut self, at: Instant, state: &ServerState) {
         let is_syncing = state.link.as_ref().is_some_and(|link| link.is_syncing);
         let may_be_first_rewrite =
