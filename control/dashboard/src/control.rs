@@ -83,7 +83,7 @@ pub(crate) struct Control {
     pub(crate) maintained: RefCell<MaintainedServers>,
     /// The server of each group that a request is taking out of use.
     pub(crate) leaving: RefCell<BTreeMap<u16, String>>,
-    /// What the Sentinels have.
+    /// What this leader has configured in the Sentinels.
     pub(crate) sentinels: Configuration,
 
     store_check: StoreCheck,
@@ -187,7 +187,8 @@ impl Control {
         Ok(changes)
     }
 
-    /// Fails if another dashboard has become the leader. That one finds every connection which exists now, and closes it.
+    /// Fails if another dashboard has become the leader. A later leader finds every connection that exists
+    /// now, and closes it.
     pub(crate) async fn confirm_term(&self) -> Result<()> {
         self.confirm_term_after(|| Ok(())).await
     }
@@ -290,7 +291,7 @@ impl Control {
         }
     }
 
-    /// Stores a document that the next leader relies on. After a failure, this one resigns.
+    /// Stores a document that the next leader relies on. After a failure, this leader resigns.
     pub(crate) async fn store_document(
         &self,
         name: Document,

@@ -43,7 +43,7 @@ pub enum DashboardError {
     NoLeader,
 }
 
-/// For the steps whose errors only reach a log or a problem.
+/// The text of an error, for the steps whose errors only reach a log or a problem.
 impl From<DashboardError> for String {
     fn from(error: DashboardError) -> Self {
         error.to_string()

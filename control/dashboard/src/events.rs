@@ -93,7 +93,8 @@ pub(crate) fn now_ms() -> u64 {
     since.as_millis().try_into().unwrap_or(u64::MAX)
 }
 
-/// A text within the limit. It ends after a word, because a part of an address would look like another one.
+/// Shortens a text to the limit. The text ends after a word, because a part of an address would look like
+/// another address.
 fn cut(text: String) -> String {
     if text.chars().count() <= TEXT_CHARS_MAX {
         return text;

@@ -7,11 +7,11 @@
 //! old dashboard ◄── promote the best replica; the other replicas follow it, and later the old primary
 //! ```
 //!
-//! The rules are those of `failover.rs`, except for the leases, which old proxies do not have. `product/failover/silence.rs` and
-//! `ha/choice.rs` have them.
+//! The rules are those of `failover.rs`, except for the leases, which old proxies do not have.
+//! `product/failover/silence.rs` and `ha/choice.rs` apply the rules.
 //!
-//! Old dashboards have no leader among these processes. So they act in the order of their addresses, [`TURN`] after
-//! each other, and every one reads the groups before it acts.
+//! The processes of `keyway ha` have no leader. So they act in the order of their addresses, [`TURN`] after
+//! each other, and each process reads the groups before it acts.
 //!
 //! Each activity has its own loop, so that a slow dashboard does not interrupt the checks of the primaries.
 //!
@@ -50,7 +50,7 @@ use crate::clients::servers::{ServerInfo, Servers};
 /// How often the dashboard and the servers are asked for their state.
 const READ_PERIOD: Duration = Duration::from_secs(2);
 
-/// How long a process waits for each one before it in the order.
+/// How long a process waits for each process that comes before it in the order.
 const TURN: Duration = Duration::from_secs(5);
 
 /// The delay after a failed attempt.
@@ -71,7 +71,7 @@ pub struct HaSettings {
     pub password: Secret,
     /// The address of this process, as the others know it.
     pub own: String,
-    /// The addresses of the others.
+    /// The addresses of the other processes of `keyway ha`.
     pub others: Vec<String>,
     /// The time without an answer after which a primary is dead.
     pub after: Duration,
@@ -193,7 +193,8 @@ impl Ha {
         join_all(addrs.into_iter().map(ask)).await.into_iter().flatten().collect()
     }
 
-    /// A proxy that does not answer stays an observer. One that has restarted may have a new token.
+    /// Updates the proxies that serve as observers. A proxy that does not answer stays an observer, and a
+    /// proxy that has restarted may have a new token.
     async fn find_observers(&self, addrs: &[String]) {
         let ask =
             async |addr: &String| self.proxies.find(addr).await.map(|proxy| (addr.clone(), proxy));
@@ -203,7 +204,8 @@ impl Ha {
         observers.extend(found.into_iter().flatten());
     }
 
-    /// Returns whether the server was added.
+    /// Makes a server a replica, unless a primary has changed since `before`. Returns whether the server was
+    /// added.
     async fn add_replica(&self, before: &Reported, group: u16, addr: &str) -> bool {
         // The server may have been promoted in the meantime.
         if self.read().await.is_none_or(|now| now.primaries() != before.primaries()) {
@@ -315,7 +317,8 @@ impl Ha {
         Ok(())
     }
 
-    /// After an error, the dashboard may report the new primary although the proxies use the old one.
+    /// Promotes a replica, and notes a failed promotion so that it is repeated. After an error, the dashboard
+    /// may report the new primary although the proxies use the old one.
     async fn promote(&self, group: u16, replica: String) {
         let mut done = self.api.promote(group, &replica).await;
         if let Err(ChangeError::Fenced(addrs)) = &done {

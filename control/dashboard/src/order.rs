@@ -33,7 +33,7 @@ pub enum Order {
         #[serde(default, skip_serializing_if = "Allowed::is_nothing")]
         allow: Allowed,
     },
-    /// Ends that, and cancels the migrations of the group.
+    /// Ends the drain of a group, and cancels the migrations of the group.
     CancelDrain { group: u16 },
     /// Adds a server to a group.
     AddServer {
@@ -71,7 +71,7 @@ pub enum Order {
     SetReplicaReads { group: Option<u16>, addr: Option<String>, is_enabled: bool },
     /// Lets a server replicate the primary of its group.
     Synchronize { addr: String },
-    /// Withdraws that request.
+    /// Withdraws the request for the synchronization of a server.
     CancelSynchronization { addr: String },
     /// Sends the slots of a group to all proxies again; without a group, all slots.
     Resend { group: Option<u16> },
@@ -79,7 +79,8 @@ pub enum Order {
     AddProxy { addr: String, is_new: bool },
     /// Sends all slots to a proxy and starts it.
     ReinitProxy { token: String },
-    /// Lets the clients of a proxy find other ones. It is stopped and removed when the last client has left.
+    /// Lets the clients of a proxy find other proxies. The proxy is stopped and removed when the last client
+    /// has left.
     DrainProxy { token: String },
     /// Stops a proxy and removes it. With `is_forced`, also if it does not answer.
     RemoveProxy { token: String, is_forced: bool },
@@ -137,7 +138,7 @@ pub enum Order {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         replace: Option<RuleReplacement>,
     },
-    /// Returns what such a change would do. Changes nothing.
+    /// Returns what a change of the placement rules would do. Changes nothing.
     PlanPlacement { edit: RuleEdit },
     /// Returns the rules that the clients of all proxies need. Changes nothing.
     SuggestPlacement {
@@ -186,13 +187,14 @@ pub enum Order {
     MarkKeys { id: String },
     /// Holds all slots until the next order, for at most half a second. Meanwhile, primaries fork as soon as they get PSYNC.
     HoldKeys { id: String },
-    /// Ends that, and returns its moment. Fails if it has ended by itself.
+    /// Ends the hold of [`Self::HoldKeys`], and returns its moment. Fails if the hold has ended by itself.
     ResumeKeys { id: String },
     /// Ends a reservation.
     ReleaseKeys { id: String, result: Option<KeysResult> },
     /// Lets clients get LOADING, for the load with this reservation. Without one, an operator prepares a load.
     CloseKeys { id: Option<String> },
-    /// Ends that. It needs a confirmation, unless the load has ended or has written nothing.
+    /// Opens a product that was closed for a load. This needs a confirmation, unless the load has ended or
+    /// has written nothing.
     OpenKeys {
         #[serde(default)]
         has_load_ended: bool,
@@ -210,7 +212,8 @@ pub enum Order {
     },
     /// Begins to compare all keys, and returns the id that the result will have.
     VerifyImport,
-    /// Begins to take the last changes, and returns such an id. With `is_forced`, opens the product in any case.
+    /// Begins to take the last changes of an import, and returns the id that the result will have. With
+    /// `is_forced`, opens the product in any case.
     FinishImport {
         #[serde(default)]
         is_forced: bool,
@@ -222,7 +225,7 @@ pub enum Order {
         #[serde(default)]
         keys_per_second: Option<u64>,
     },
-    /// Ends that.
+    /// Ends the measurement of the memory of all keys.
     StopMeasuring,
 }
 
@@ -237,7 +240,8 @@ pub enum KeysResult {
 }
 
 impl Order {
-    /// The body of its request. Unlike its usual JSON, this has the passwords of sources.
+    /// The body of the request for this order. Unlike the usual JSON of an order, the body has the passwords
+    /// of sources.
     ///
     /// # Errors
     /// Those of `serde_json`.
@@ -328,7 +332,8 @@ pub struct Allowed {
 }
 
 impl Allowed {
-    /// Such a value is omitted in JSON, because earlier versions refuse unknown fields.
+    /// Whether no risk is accepted. Such a value is omitted in JSON, because earlier versions refuse unknown
+    /// fields.
     #[expect(clippy::trivially_copy_pass_by_ref, reason = "the signature is serde's")]
     pub(crate) fn is_nothing(&self) -> bool {
         *self == Self::default()

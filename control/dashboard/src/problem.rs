@@ -7,17 +7,17 @@ use admin_api::problems::ProblemKind;
 /// Something that is wrong, or a risk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// What it is about.
+    /// What the problem is about.
     pub kind: ProblemKind,
     /// What is wrong, and its effect. Without a command.
     pub text: String,
     /// Nothing is wrong yet.
     pub is_warning: bool,
-    /// The group that it concerns.
+    /// The group that the problem concerns.
     pub group: Option<u16>,
-    /// What ends it without losing an acknowledged write (INVARIANT W-3).
+    /// What ends the problem without losing an acknowledged write (INVARIANT W-3).
     pub remedy: Option<Remedy>,
-    /// Without such a remedy, the ways to end it. The text says what each one may lose.
+    /// The ways to end the problem if it has no `remedy`. `text` says what each of them may lose.
     pub choices: Vec<Remedy>,
 }
 

@@ -51,7 +51,7 @@ pub struct Logins {
 }
 
 impl Logins {
-    /// Those for one server.
+    /// The credentials for one server.
     #[must_use]
     pub fn of(&self, addr: &str) -> Credentials {
         match self.listed.iter().find(|url| url.addr == addr && !url.password.is_empty()) {
@@ -100,7 +100,8 @@ pub struct FailoverSettings {
     pub hold: Duration,
 }
 
-/// Who sets a longer `failover_after` wants to wait for a restart.
+/// The longest `failover_after` with which [`EarlyFailover::Auto`] replaces a primary early. An operator who
+/// sets a longer time wants to wait for a restart.
 const EARLY_AFTER_MAX: Duration = Duration::from_secs(5);
 
 impl FailoverSettings {

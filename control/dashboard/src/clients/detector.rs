@@ -25,14 +25,14 @@ use crate::product::Silence;
 const CALM_PAUSE: Duration = Duration::from_millis(500);
 pub(crate) const ALARMED_PAUSE: Duration = Duration::from_millis(100);
 
-/// A primary without an answer for so long is a suspect: all observers are asked.
+/// A primary without an answer for this time is a suspect: all observers are asked about it.
 const SUSPICION_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Finds the primaries that do not answer.
 pub(crate) struct Detector {
     servers: Rc<Servers>,
     proxies: Rc<Proxies>,
-    /// By address.
+    /// The silence of each suspect, by address.
     suspects: Rc<RefCell<BTreeMap<String, Silence>>>,
     /// Held during a round.
     turn: Rc<Mutex<()>>,

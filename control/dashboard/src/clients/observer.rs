@@ -34,7 +34,8 @@ pub(crate) struct Observer {
 }
 
 impl Observer {
-    /// The strictest setting `key_names` of some proxies. `None`: one does not report it, and may have any.
+    /// The strictest setting `key_names` of some proxies. `None` if a proxy does not report the setting, and
+    /// so may have any value.
     pub(crate) fn key_names(&self, proxies: &[Proxy]) -> Option<KeyNames> {
         let last = self.last.borrow();
         let mut strictest = None;
@@ -77,7 +78,7 @@ impl Observer {
         PERIOD * self.rounds_without_servers.get().saturating_sub(1)
     }
 
-    /// Counts a round of questions, and forgets all other proxies.
+    /// Counts a round of questions, and forgets each proxy whose token `is_known` rejects.
     pub(crate) fn begin_round(&self, is_known: impl Fn(&String) -> bool) {
         self.last.borrow_mut().proxies.retain(|token, _| is_known(token));
         for rounds in [&self.rounds_without_proxies, &self.rounds_without_servers] {

@@ -18,11 +18,11 @@ use crate::clients::proxies::{Proxies, Vote};
 pub(crate) struct Answers {
     /// The number of observers, without proxies that cannot check servers.
     pub(crate) known: usize,
-    /// Those that have responded.
+    /// The number of observers that have responded.
     pub(crate) responding: usize,
     /// For each server, the observers that it does not answer.
     pub(crate) silent: BTreeMap<String, Vec<String>>,
-    /// For each server, the number of those whose connections it refuses.
+    /// For each server, the number of observers whose connections it refuses.
     refused: BTreeMap<String, usize>,
 }
 
@@ -32,7 +32,7 @@ impl Answers {
         self.silent.get(addr).map_or(0, Vec::len)
     }
 
-    /// Whether it refuses the connections of most observers.
+    /// Whether a server refuses the connections of most observers.
     pub(crate) fn refuses_most(&self, addr: &str) -> bool {
         self.refused_to(addr) * 2 > self.known
     }
@@ -41,7 +41,7 @@ impl Answers {
         self.refused.get(addr).copied().unwrap_or_default()
     }
 
-    /// The number of observers that it answers.
+    /// The number of observers that a server answers.
     pub(crate) fn reached_by(&self, addr: &str) -> usize {
         self.responding.saturating_sub(self.silent_to(addr))
     }

@@ -31,10 +31,10 @@ pub struct OldProduct {
 /// Why a product cannot be imported.
 #[derive(Debug, Error)]
 pub enum ImportError {
-    /// Its state does not allow it.
+    /// The state of the product does not allow an import.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// It cannot be read.
+    /// The product cannot be read.
     #[error(transparent)]
     Coordinator(#[from] CoordinatorError),
 }
@@ -72,7 +72,7 @@ pub async fn read_old_product(
     Ok(convert(&slots, &groups)?)
 }
 
-/// Codis and RebornDB use different paths.
+/// Finds the paths of the product with this name. Codis and RebornDB use different paths.
 pub(crate) async fn find(coordinator: &dyn Coordinator, name: &str) -> Result<Paths, ImportError> {
     let mut found = Vec::new();
     for family in [Family::Codis, Family::Reborn] {

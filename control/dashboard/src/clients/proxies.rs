@@ -52,7 +52,8 @@ const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// in order, so the response to the last one is sufficient.
 const REPEAT_PERIOD: Duration = Duration::from_secs(4);
 
-/// An update is repeated at once after so many lost connections. A hot restart closes those that were kept.
+/// An update whose connection is lost is repeated at once, up to this many times. A hot restart closes the
+/// connections that were kept.
 const LOST_CONNS_MAX: usize = 3;
 
 /// The timeout for other changes.
@@ -62,11 +63,11 @@ const STATUS_NOT_FOUND: u16 = 404;
 
 /// What an observer reports about servers.
 pub(crate) enum Vote {
-    /// These do not answer it.
+    /// The servers that do not answer the observer.
     Silent(LivenessReport),
-    /// It does not respond.
+    /// The observer does not respond.
     Missing,
-    /// It is a `codis-proxy`, which cannot check servers.
+    /// The observer is a `codis-proxy`, which cannot check servers.
     Unsupported,
 }
 
@@ -77,7 +78,7 @@ pub struct SlotRequests {
     pub run_id: String,
     /// The counters.
     pub slot_requests: Vec<u64>,
-    /// By the admin address of each proxy that has answered.
+    /// The activity of each proxy that has answered, by its admin address.
     #[serde(default)]
     pub activity: std::collections::BTreeMap<String, ProxyActivity>,
 }
@@ -102,7 +103,7 @@ pub(crate) struct Patience {
     pub(crate) limit: Duration,
     /// Connections with requests in flight are closed after this time, because their server hangs.
     pub(crate) cut_off_after: Option<Duration>,
-    /// The proxy stops waiting for them after this time, and changes nothing.
+    /// After this time, the proxy stops waiting for the requests in flight, and changes nothing.
     pub(crate) give_up_after: Option<Duration>,
 }
 
@@ -138,7 +139,7 @@ impl Proxies {
         self.announcement.replace(announcement);
     }
 
-    /// What a proxy reports after such an update.
+    /// What a proxy reports after an update with the current announcement.
     pub(crate) fn announced(&self) -> Joined {
         self.announcement.borrow().joined()
     }
@@ -235,12 +236,12 @@ impl Proxies {
         self.put(proxy, "sentinels/{xauth}", body, CHANGE_TIMEOUT).await
     }
 
-    /// Lets the clients of a proxy find other ones.
+    /// Lets the clients of a proxy find other proxies.
     pub(crate) async fn drain(&self, proxy: &Proxy) -> Result<(), String> {
         self.put(proxy, "drain/{xauth}", Vec::new(), STATS_TIMEOUT).await
     }
 
-    /// Sends a proxy the order whether it needs a lease. An error: it has none yet.
+    /// Tells a proxy whether it needs a lease. After an error, the proxy has no lease yet.
     pub(crate) async fn set_lease(
         &self,
         proxy: &Proxy,
@@ -379,7 +380,7 @@ impl Proxies {
         }
     }
 
-    /// The servers that do not answer another dashboard. `None`: it does not respond.
+    /// The servers that do not answer another dashboard. `None` if that dashboard does not respond.
     pub(crate) async fn silent_to_dashboard(
         &self,
         addr: &str,

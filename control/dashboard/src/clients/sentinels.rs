@@ -117,12 +117,14 @@ pub(crate) async fn configure(
     let configured = async {
         let mut client = connect(settings, sentinel).await?;
         let mut known = BTreeMap::new();
-        for (name, one) in monitored(&mut client, settings).await? {
-            if wanted.untouched.contains(&one.group) {
+        for (name, current) in monitored(&mut client, settings).await? {
+            if wanted.untouched.contains(&current.group) {
                 continue;
             }
-            if one.endpoint.is_some() && one.endpoint.as_ref() == wanted.primaries.get(&one.group) {
-                known.insert(one.group, one.primary);
+            if current.endpoint.is_some()
+                && current.endpoint.as_ref() == wanted.primaries.get(&current.group)
+            {
+                known.insert(current.group, current.primary);
             } else {
                 client.execute(&[b"SENTINEL", b"REMOVE", name.as_bytes()]).await?;
             }
@@ -150,7 +152,7 @@ pub(crate) async fn configure(
     converse(settings, configured).await
 }
 
-/// The settings of a group that a Sentinel monitors. `known`: what it has already.
+/// The settings of a group that a Sentinel monitors. `known` has the settings that the Sentinel has already.
 fn options(
     settings: &DashboardSettings,
     login: &net::Credentials,
@@ -180,7 +182,7 @@ fn options(
     options
 }
 
-/// Ends the monitoring of a group; without one, of all groups of the product.
+/// Ends the monitoring of a group, or of all groups of the product if `group` is `None`.
 pub(crate) async fn forget(
     settings: &DashboardSettings,
     sentinel: &str,
@@ -188,8 +190,8 @@ pub(crate) async fn forget(
 ) -> Result<(), String> {
     let forgotten = async {
         let mut client = connect(settings, sentinel).await?;
-        for (name, one) in monitored(&mut client, settings).await? {
-            if group.is_none_or(|group| one.group == u32::from(group)) {
+        for (name, current) in monitored(&mut client, settings).await? {
+            if group.is_none_or(|group| current.group == u32::from(group)) {
                 client.execute(&[b"SENTINEL", b"REMOVE", name.as_bytes()]).await?;
             }
         }
@@ -210,8 +212,8 @@ async fn monitored(
         let group = group_of(&name, &settings.model.product_name);
         let (Some(group), Some(addr)) = (group, addr_of(&primary)) else { continue };
         let endpoint = resolve(&addr).await;
-        let one = MonitoredGroup { group, addr, endpoint, primary, replicas: Vec::new() };
-        monitored.insert(name, one);
+        let description = MonitoredGroup { group, addr, endpoint, primary, replicas: Vec::new() };
+        monitored.insert(name, description);
     }
     Ok(monitored)
 }
@@ -231,7 +233,7 @@ async fn connect(settings: &DashboardSettings, sentinel: &str) -> Result<RedisCl
         .await
 }
 
-/// An error with what to do.
+/// The text of an error, with advice if there is any.
 fn text(error: &ClientError) -> String {
     match error {
         error if error.is_password_refused() => {

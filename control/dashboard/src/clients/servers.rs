@@ -49,7 +49,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// INFO of a server with many clients has some kilobytes.
 const REPLY_BYTES_MAX: usize = 1 << 20;
 
-/// One for INFO, and one for PING.
+/// The idle connections that are kept for each server: one for INFO, and one for PING.
 const IDLE_MAX: usize = 2;
 
 /// How often the settings of a server are read.
@@ -63,9 +63,10 @@ const ANSWER_AGE_MAX: Duration = Duration::from_secs(4);
 pub struct Observed<T> {
     /// The answer.
     pub answer: Result<T, Unanswered>,
-    /// When it arrived, in seconds since 1970.
+    /// When the answer arrived, in seconds since 1970.
     pub at: u64,
-    /// When it was asked, by the clock of this process, which never jumps. The answer is not older.
+    /// When the question was sent, by the clock of this process, which never jumps. The answer is not older
+    /// than this time.
     pub seen: Instant,
 }
 
@@ -83,7 +84,7 @@ pub(crate) struct ServerRole {
 pub(crate) struct LastAnswer {
     pub(crate) observed: Observed<ServerInfo>,
     pub(crate) state: Option<ServerState>,
-    /// The first question since the last answer.
+    /// When the first question since the last answer was sent.
     silent_since: Instant,
 }
 
@@ -104,7 +105,7 @@ impl LastAnswer {
         at.saturating_duration_since(self.silent_since)
     }
 
-    /// What the rules see of it.
+    /// This answer as the rules of failover see it.
     pub(crate) fn observation(&self) -> Observation<'_> {
         match &self.state {
             None => Observation::Silent(self.silent_for(self.observed.seen)),
@@ -118,7 +119,7 @@ impl LastAnswer {
 #[derive(Clone)]
 struct ServerSettings {
     run_id: String,
-    /// `None`: they are read again with the next answer.
+    /// When the fields were read. `None`: they are read again with the next answer.
     read: Option<Instant>,
     fields: ServerInfo,
 }
@@ -131,7 +132,7 @@ struct Contact {
     write_refusal: Option<WriteRefusal>,
     certificate: certificates::Presented,
     growth: Growth,
-    /// Held while its role changes, or a backup changes its settings.
+    /// Held while the role of the server changes, or a backup changes its settings.
     changing: Arc<Mutex<()>>,
 }
 
@@ -140,13 +141,14 @@ pub(crate) struct Servers {
     logins: Logins,
     /// Whether this dashboard sets `min-replicas-to-write`.
     limits_writes: bool,
-    /// BOUND: [`Servers::retain`] removes the entries of other servers from all three.
+    /// BOUND: [`Servers::retain`] removes the entries of other servers from `contacts`, `last` and `recents`.
     contacts: RefCell<BTreeMap<String, Contact>>,
     last: RefCell<BTreeMap<String, LastAnswer>>,
     recents: RefCell<Recents>,
     /// Notified after each answer to INFO, and each failure.
     pub(crate) answered: Notify,
-    /// The seconds of `repl-diskless-sync-delay` that servers have had before a backup, until they are known to have them again.
+    /// The seconds of `repl-diskless-sync-delay` that each server had before a backup. An entry stays until
+    /// the server is known to have that delay again.
     pub(crate) owed_delays: RefCell<BTreeMap<String, u64>>,
 }
 
@@ -176,7 +178,8 @@ impl Servers {
     /// Continues with what this dashboard has seen in its previous role.
     pub(crate) fn inherit(&self, earlier: &Self) {
         self.recents.replace(earlier.recents().clone());
-        // INVARIANT F-23. The next question may be running, too.
+        // INVARIANT F-23. The silence of servers keeps counting. The next question may still be running, so
+        // its timeout is added to the permitted age.
         let mut silent = earlier.last().clone();
         silent.retain(|_, last| {
             last.state.is_none() && last.observed.seen.elapsed() <= ANSWER_AGE_MAX + ANSWER_TIMEOUT
@@ -184,7 +187,7 @@ impl Servers {
         self.last.replace(silent);
     }
 
-    /// Forgets all other servers, and closes their connections.
+    /// Forgets all servers except `addrs`, and closes their connections.
     pub(crate) fn retain(&self, addrs: &[String]) {
         let addrs: BTreeSet<&String> = addrs.iter().collect();
         self.contacts.borrow_mut().retain(|addr, _| addrs.contains(addr));
@@ -222,7 +225,8 @@ impl Servers {
         join_all(addrs.iter().map(|addr| self.info(addr))).await;
     }
 
-    /// Adds the memory in an answer to the growth of a server. `is_passing`: whatever grows now will not continue.
+    /// Adds the memory in an answer to the growth of a server. `is_passing` tells whether the current growth
+    /// is temporary, in which case the measurement begins again.
     pub(crate) fn note_memory(
         &self,
         addr: &str,
@@ -260,7 +264,7 @@ impl Servers {
     pub(crate) async fn check_port(&self, addr: &str) -> Result<(), String> {
         let mismatch = || self.last().get(addr)?.state.as_ref()?.port_mismatch.clone();
         if mismatch().is_some() {
-            // It may just have been corrected.
+            // The port may just have been corrected.
             self.forget_settings(addr);
             self.state(addr).await?;
         }
@@ -299,7 +303,8 @@ impl Servers {
         })
     }
 
-    /// Whether a server lists this function library. `None` if it does not say, although it may have functions.
+    /// Whether a server lists this function library. `None` if the server gives no list, although it may have
+    /// functions.
     pub(crate) async fn has_library(&self, addr: &str, name: &str) -> Option<bool> {
         let request: &[&[u8]] = &[b"FUNCTION", b"LIST", b"LIBRARYNAME", name.as_bytes()];
         let reply =
@@ -339,8 +344,8 @@ impl Servers {
         within(ANSWER_TIMEOUT, changed).await.map_err(|error| error.to_string())
     }
 
-    /// The replication offsets of a primary and a replica; `None`: the replica is not connected to it. It may
-    /// replicate another server, from which it came.
+    /// The replication offsets of a primary and a replica. `None` if the replica is not connected to this
+    /// primary: it may still replicate the server from which it came.
     pub(crate) async fn offsets(
         &self,
         primary: &str,
@@ -427,7 +432,8 @@ impl Servers {
         Ok(info)
     }
 
-    /// Has a conversation on a kept connection. If the server has closed that one, it is repeated on a new one.
+    /// Has a conversation on a kept connection. If the server has closed that connection, the conversation is
+    /// repeated on another one.
     async fn talk<T>(
         &self,
         addr: &str,
@@ -470,8 +476,9 @@ impl Servers {
     }
 }
 
-/// Names a connection, because a move would take it for that of an idle application. False if it must not be kept: a script
-/// blocks the server, which would accept the name later.
+/// Names a connection, because a move would otherwise take it for the connection of an idle application.
+/// Returns false if the connection must not be kept: a script blocks the server, which would accept the name
+/// later.
 async fn name(client: &mut RedisClient) -> bool {
     let answer = client.request(&[b"CLIENT", b"SETNAME", b"keyway-dashboard"]).await;
     answer.is_ok_and(|answer| !answer.as_error().is_some_and(|error| error.starts_with("BUSY ")))

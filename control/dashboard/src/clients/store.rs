@@ -64,7 +64,7 @@ pub(crate) enum Document {
     Import,
     /// The time of the last backup of the keys.
     Backup,
-    /// Its size, and the last failures.
+    /// The size of the last backup, and the last failures.
     BackupStatus,
     /// The `repl-diskless-sync-delay` of the primaries on which a backup may have changed it.
     SyncDelays,
@@ -130,7 +130,7 @@ pub(crate) struct Store {
     generations: RefCell<Generations>,
     /// The documents that did not decode, with the causes.
     damaged: RefCell<BTreeMap<NodePath, String>>,
-    /// Those that the placement rules, the durability and an import need.
+    /// The format versions that the placement rules, the durability and an import need, in this order.
     formats: Cell<[u64; 3]>,
     /// A lock keeps all other dashboards away.
     pub(crate) is_exclusive: bool,
@@ -192,7 +192,8 @@ impl Store {
         self.write_lease(token, b"").await.map(drop)
     }
 
-    /// Sets the data of this permission, if it exists. Returns whether it had other data.
+    /// Sets the data of the node that allows a proxy to have a lease, if that node exists. Returns whether
+    /// the node had other data.
     pub(crate) async fn write_lease(
         &self,
         token: &str,
@@ -207,7 +208,7 @@ impl Store {
         self.coordinator.multi(&[NodeChange::Check { path, version }, set]).await.map(|_| true)
     }
 
-    /// Ends this permission. Fails while the proxy has a lease.
+    /// Ends the permission of a proxy to have a lease. Fails while the proxy has a lease.
     pub(crate) async fn revoke_lease(&self, token: &str) -> Result<(), CoordinatorError> {
         let TermNode { path, version, .. } = self.term.clone();
         let check = NodeChange::Check { path, version };
@@ -240,7 +241,7 @@ impl Store {
         ];
         self.formats.set(self.formats_after(&changes));
         product.apply(&changes);
-        // Without them, the proxies are newer, and the product is recovered from these.
+        // Without stored generations, the proxies count as newer, and the product is recovered from them.
         self.generations.replace(self.load_optional(Document::Generations).await?);
         Ok(product)
     }
@@ -389,7 +390,7 @@ impl Store {
                 })?;
                 (paths.slot(id), Some(slot.encode()))
             }
-            ProductChange::Group(one) => (group(one.id)?, Some(one.encode())),
+            ProductChange::Group(new) => (group(new.id)?, Some(new.encode())),
             ProductChange::RemoveGroup(id) => (paths.group(*id), None),
             ProductChange::Proxy(proxy) => (paths.proxy(&proxy.token)?, Some(proxy.encode())),
             ProductChange::RemoveProxy(token) => (paths.proxy(token)?, None),

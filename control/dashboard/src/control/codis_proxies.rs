@@ -109,7 +109,7 @@ pub(crate) async fn check_joining(control: &Control, proxy: &Proxy) -> Result<()
     Ok(())
 }
 
-/// Whether a server lacks the commands of Codis. `None`: it does not answer.
+/// Whether a server lacks the commands of Codis. `None` if the server does not answer.
 async fn is_stock(control: &Control, addr: &BackendAddr) -> Option<bool> {
     let asked = async {
         let credentials = &control.settings.logins.of(addr.as_str());

@@ -16,7 +16,7 @@ use crate::product::fitness::{Demands, Flaw, Role, Server, Severity, flaws, join
 use crate::product::{Refusal, ServerState};
 
 impl Control {
-    /// What the product expects of the servers of a group with so many replicas.
+    /// What the product expects of the servers of a group with this many replicas.
     pub(crate) fn demands(&self, replicas: usize) -> Demands {
         Demands {
             replicas,
@@ -40,7 +40,8 @@ impl Control {
         found.map_or(Ok(()), |flaw| Err(Refusal::new(flaw.text).into()))
     }
 
-    /// Before a planned promotion.
+    /// Checks the successor before a planned promotion. A flaw that would lose keys needs the consent of the
+    /// operator.
     pub(crate) async fn check_successor(
         &self,
         group: u16,
@@ -58,13 +59,14 @@ impl Control {
         let losses = all.extract_if(.., |flaw| flaw.severity == Severity::Loss);
         guard::check(consent, joined(losses))?;
 
-        // Clients only notice these. `status` has the others.
+        // Clients only notice different settings. `status` reports the other flaws.
         all.retain(|flaw| flaw.kind == ProblemKind::DifferentSettings);
         self.warn(joined(all)).await;
         Ok(())
     }
 
-    /// After servers were added to groups. Only `status` has the warnings that clients do not notice.
+    /// Warns of the flaws of servers that were just added to groups. Warnings that clients do not notice are
+    /// only reported by `status`.
     pub(crate) async fn warn_of_members(&self, addrs: &[String]) {
         let examine = async |addr: &String| {
             let primary =
@@ -87,7 +89,8 @@ impl Control {
         self.warn(joined(all.filter(is_noticed))).await;
     }
 
-    /// Before slots move between these groups. The transfer measures whether their keys fit.
+    /// Warns of the flaws of the targets before slots move between these groups. The transfer measures
+    /// whether the keys fit.
     pub(crate) async fn warn_of_targets(&self, routes: impl Iterator<Item = (u16, u16)>) {
         let routes = Vec::from_iter(
             routes.filter_map(|(source, target)| self.primary(source).zip(self.primary(target))),

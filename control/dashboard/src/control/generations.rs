@@ -8,7 +8,8 @@
 //! [`admin_api::generation`] describes generations. The evidence is stored, so that a restart of the proxy or of the
 //! dashboard does not remove it.
 //!
-//! Invariants: G-2 a leader changes nothing before it has queried all proxies, and nothing while it has such evidence.
+//! Invariants: G-2 a leader changes nothing before it has queried all proxies, and nothing while it has
+//! evidence that a proxy has newer slots than its store.
 //!
 //! Bounds: [`SURVEY_TIMEOUT`]; [`NEWER_MAX`] proxies, of which one is stored with its slots.
 
@@ -45,7 +46,7 @@ use crate::product::{Durability, Operation, Product, ProductChange, Refusal};
 /// How long a new leader waits for proxies. A slower one still refuses its updates (G-1).
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Further proxies register again after the recovery.
+/// The most proxies with newer slots that are remembered. Further proxies register again after the recovery.
 const NEWER_MAX: usize = 256;
 
 /// The slots of a proxy, with their generation.
@@ -61,7 +62,7 @@ pub(crate) struct ProxyTable {
     durability: DurabilityMode,
     #[serde(default)]
     access: ClientAccess,
-    /// Empty if they are unknown.
+    /// The slots of the proxy. Empty if they are unknown.
     pub(crate) slots: Vec<SlotForm>,
     /// The servers of each group. Empty if they are unknown.
     #[serde(default)]
@@ -98,8 +99,9 @@ impl ProxyTable {
         self.slots.iter().any(|slot| !slot.backend_addr.is_empty())
     }
 
-    /// The table from which a product is recovered. A proxy that is not online may have only some slots. A lock that
-    /// not all proxies have has had no effect.
+    /// The table from which a product is recovered. A proxy that is not online may have only some slots, so
+    /// online proxies come first. Fewer locks are better, because a lock has had no effect unless all proxies
+    /// have it.
     pub(crate) fn best<'a>(tables: impl Iterator<Item = &'a Self>) -> Option<&'a Self> {
         tables.filter(|table| table.has_slots()).max_by_key(|table| {
             let unlocked = table.slots.iter().filter(|slot| !slot.locked).count();
@@ -115,7 +117,8 @@ pub(super) struct StoreCheck {
     newer: RefCell<BTreeMap<String, ProxyTable>>,
     /// Whether the tasks that change servers and proxies have started.
     is_acting: Cell<bool>,
-    /// The product was replaced: the term ends with the next event, which is that of the order.
+    /// The product was replaced. The term ends with the next event, which records the order that has replaced
+    /// it.
     pub(super) is_replaced: Cell<bool>,
 }
 
@@ -173,7 +176,7 @@ impl Control {
         join_all(proxies.into_iter().map(ask)).await.into_iter().flatten().collect()
     }
 
-    /// Checks the generation of a proxy. An error: this leader must not change anything.
+    /// Checks the generation of a proxy. After an error, this leader must not change anything.
     pub(crate) async fn meet(&self, proxy: &Proxy, stats: &Stats) -> Result<()> {
         let generation = generation_of(stats);
         let is_noted = {
@@ -186,7 +189,7 @@ impl Control {
         }
         let table = self.read_table(proxy, stats).await;
         if !table.slots.is_empty() && !table.has_slots() {
-            // It has nothing to lose.
+            // No slot of the proxy has a server, so the proxy has nothing to lose.
             return self.accept(generation).await;
         }
         // ORDER: after the request, during which the product may have been recovered.
@@ -196,7 +199,8 @@ impl Control {
         self.check_current()
     }
 
-    /// What a proxy knows about its product. It has no slots if a part of that cannot be read.
+    /// What a proxy knows about its product. The table has no slots if the slots or the groups cannot be
+    /// read.
     pub(crate) async fn read_table(&self, proxy: &Proxy, stats: &Stats) -> ProxyTable {
         let groups = match groups_generation_of(stats) {
             Some(_) => self.proxies.groups(proxy).await,
@@ -264,7 +268,8 @@ impl Control {
         if self.store_check.is_current() {
             self.admit(Operation::Restore { is_later })?;
         }
-        // An import that an outdated store remembers may have ended. It must not delete the keys again.
+        // An import that an outdated store remembers may have ended. That import must not delete the keys
+        // again.
         let newest = self
             .newer_proxies()
             .into_iter()
@@ -290,7 +295,8 @@ impl Control {
             Document::Import,
             Document::ConfirmedRules,
         ];
-        // Without its history, the next leader would accept a primary that has just restarted empty.
+        // Only outdated histories are deleted. Without the history of a group, the next leader would accept a
+        // primary that has just restarted empty.
         self.read(|product| {
             let is_outdated = |id: &u16| !is_current || next.primary(*id) != product.primary(*id);
             let groups = product.groups().map(|group| group.id);
@@ -405,8 +411,9 @@ impl Control {
         });
     }
 
-    /// The servers on which proxies subscribe before any of them publishes there. In a planned promotion, that is only
-    /// after the change of the role: as a replica, the successor would repeat the messages of the old primary.
+    /// The servers on which proxies subscribe before any proxy publishes there. In a planned promotion, the
+    /// successor is only listed after the change of its role: as a replica, it would repeat the messages of
+    /// the old primary.
     fn next_primaries(&self, product: &Product) -> Vec<String> {
         let locked =
             product.groups().filter(|group| group.promoting.state == PromotingState::Prepared);

@@ -9,7 +9,8 @@ use std::time::Duration;
 use routing::BackendAddr;
 use tokio::time::Instant;
 
-/// An idle machine needs 10 ms per megabyte, a busy one or a slow network ten times as much.
+/// The grace for each megabyte of a key. An idle machine needs 10 ms per megabyte, and a busy machine or a
+/// slow network ten times as much.
 const MS_PER_MEGABYTE: u64 = 200;
 
 const GRACE_MAX: Duration = Duration::from_secs(300);
@@ -33,7 +34,7 @@ impl Graces {
         valid.map(|((_, grace), _)| *grace).max().unwrap_or_default()
     }
 
-    /// The source sends a key for a measurement, which blocks it like a migration.
+    /// Grants a grace to a source that sends a key for a measurement, which blocks it like a migration.
     pub(crate) fn for_measurement(&self, addr: &BackendAddr, bytes: u64, is_over: bool) {
         self.grant(addr, bytes, if is_over { LINGER } else { grace_for(bytes) });
     }

@@ -53,7 +53,7 @@ pub(crate) fn require(consent: Consent, risk: String) -> Result<()> {
     if consent == Consent::Missing {
         return Err(DashboardError::Unconfirmed(risk));
     }
-    // Outside of an order, there is no event for it.
+    // Outside of an order, no event records the risk.
     let _ = ACCEPTED.try_with(|accepted| accepted.borrow_mut().push(risk));
     Ok(())
 }
@@ -68,7 +68,7 @@ pub(crate) async fn with_accepted_risks<T>(order: impl Future<Output = T>) -> (T
     ACCEPTED.scope(RefCell::default(), async { (order.await, ACCEPTED.with(RefCell::take)) }).await
 }
 
-/// The keys of a server; `None`: they cannot be counted.
+/// Counts the keys of a server. `None` if they cannot be counted.
 async fn census(addr: &str, context: &TransferContext) -> Option<KeyCensus> {
     KeyCensus::of(&addr.parse().ok()?, context, COUNT_TIME).await.ok()
 }

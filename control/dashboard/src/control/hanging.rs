@@ -1,9 +1,10 @@
 //! Slot updates that wait for a primary that hangs.
 //!
-//! A proxy completes an update when the requests of its slots have their replies. A primary that hangs would delay it until
-//! `backend_recv_timeout`, and with it all later updates, also that for its own failover. So with `failover = "on"`, these
-//! requests end with an error when the primary has not answered for `failover_after`, and for the time that it gets for a big key.
-//! A `codis-proxy` cannot end them.
+//! A proxy completes an update when the requests of its slots have their replies. A primary that hangs would
+//! delay the update until `backend_recv_timeout`, and with it all later updates, including the update for its
+//! own failover. So with `failover = "on"`, these requests end with an error when the primary has not
+//! answered for `failover_after`, plus the time that it gets for a big key. A `codis-proxy` cannot end such
+//! requests.
 //!
 //! Bounds: the time limit of the update; one PING at a time for each of its primaries.
 
@@ -52,7 +53,8 @@ pub(super) async fn fill(
         silent = can_cut_off => silent,
     };
     let filled = async {
-        // Separately, because the proxy closes its connections to all servers of an update.
+        // The slots of silent primaries are sent separately, because the proxy closes its connections to all
+        // servers of an update.
         let is_blocked = |form: &SlotForm| primaries(form).any(|addr| silent.contains_key(addr));
         let (blocked, others): (Vec<_>, Vec<_>) = forms.iter().cloned().partition(is_blocked);
         let cutting = Patience { cut_off_after: Cause::Dead.cut_off_after(), ..patience };
@@ -65,7 +67,7 @@ pub(super) async fn fill(
     timeout_at(deadline, filled).await.unwrap_or_else(|_| Err(late(patience.limit)))
 }
 
-/// Returns when primaries of these slots have not answered for so long.
+/// Returns when primaries of these slots have not answered for the time `after`, plus their grace.
 async fn silent_primaries(
     forms: &[SlotForm],
     after: Duration,

@@ -28,9 +28,9 @@ const NO_PROCESS: &str = "none";
 /// The lineages of all groups.
 #[derive(Default)]
 pub(crate) struct Histories {
-    /// As they are stored.
+    /// The lineages as they are stored, by group.
     lineages: RefCell<BTreeMap<u16, Lineage>>,
-    /// Held while one is stored.
+    /// Held while a lineage is stored.
     saving: Mutex<()>,
 }
 
@@ -59,7 +59,7 @@ pub(crate) async fn load(control: &Control) -> Result<(), CoordinatorError> {
     Ok(())
 }
 
-/// Compares the groups for which `policy` returns one.
+/// Compares each group for which `policy` returns a policy.
 pub(crate) fn compare_groups(
     control: &Control,
     policy: impl Fn(&Group) -> Option<Policy>,
@@ -110,13 +110,13 @@ pub(crate) fn compare_groups(
 }
 
 impl Control {
-    /// Compares one group, without a policy to change it. `None`: it has no server.
+    /// Compares one group, without a policy to change it. Returns `None` for a group without servers.
     pub(crate) fn comparison(&self, id: u16) -> Option<Comparison> {
         compare_groups(self, |group| (group.id == id).then(Policy::default)).remove(&id)
     }
 }
 
-/// Asks the servers of a group again. Those that have timed out would only delay this.
+/// Asks the servers of a group again, except for servers that have timed out and would only cause a delay.
 pub(crate) async fn refresh(control: &Control, id: u16) {
     let mut addrs = control.servers_of(id);
     addrs.retain(|addr| !control.servers.last().get(addr).is_some_and(LastAnswer::is_late));
@@ -165,11 +165,11 @@ fn event(before: &Lineage, after: &Lineage) -> Option<String> {
     }
     let has_restarted =
         before.primary == *addr && !before.run_id.is_empty() && before.run_id != after.run_id;
-    let is_rough = after
+    let is_size_unknown = after
         .servers
         .values()
         .any(|server| server.covered_file.as_ref().is_some_and(|file| file.has_deletions));
-    let doubt = if is_rough {
+    let doubt = if is_size_unknown {
         ". Expired keys hide the exact size of its file, so it is unknown whether it has its \
          last writes: only replicas with the same number of keys follow by themselves"
     } else {
@@ -189,7 +189,8 @@ pub(crate) fn expected_primaries(control: &Control) -> BTreeMap<String, String> 
             Some(heir) if heir.addr == primary.addr => &heir.run_id,
             _ => (lineage.primary == primary.addr).then_some(&lineage.run_id)?,
         };
-        // INVARIANT W-4: it would refuse writes until it has got its role.
+        // INVARIANT W-4. A parked primary would refuse writes until it has got its role, so proxies must not
+        // accept its process yet.
         let state = last.get(&primary.addr).and_then(|answer| answer.state.as_ref());
         let is_parked = state.is_some_and(|state| state.follows(PARKED))
             && group.promoting.state == PromotingState::Nothing;

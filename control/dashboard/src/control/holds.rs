@@ -14,7 +14,8 @@ use crate::product::copies::set_held;
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 
 impl Control {
-    /// Locks slots on all proxies. If one does not accept that, all release them again.
+    /// Locks slots on all proxies. If one proxy does not accept the lock, all proxies release the slots
+    /// again.
     pub(crate) async fn hold(&self, slots: &[u16]) -> Result<()> {
         self.hold_within(slots, LOCK).await
     }

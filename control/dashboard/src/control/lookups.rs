@@ -64,7 +64,8 @@ impl Control {
             run_ids: transfer::RunIds::new(),
             placement: self.read(|product| Placement::new(KEY_SPACE, &product.placement().rules)),
             credentials_of: Rc::new(move |addr| logins.of(addr.as_str())),
-            // The same for every leader and both directions: a new transfer ends the connections of an old one.
+            // The name is equal for every leader and both directions, so that a new transfer ends the
+            // connections of an old one.
             name: format!("keyway-dashboard-{product_name}-{low}-{high}"),
             log: self.log.clone(),
         }

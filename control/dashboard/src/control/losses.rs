@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Invariants:
-//! F-8 a promotion continues without its primary only if its record is stored. So the next leader reports the loss, too,
-//!     and never completes a planned promotion without the last writes.
+//! F-8 a promotion continues without its primary only if the record of its loss is stored. So the next leader
+//! reports the loss, too, and never completes a planned promotion without the last writes.
 //!
 //! Bounds: [`RECORDS_MAX`] reported failovers, and one pending record per group.
 
@@ -30,7 +30,7 @@ const RECORDS_MAX: usize = 100;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FailoverRecord {
-    /// When it ended, in seconds since 1970.
+    /// When the failover ended, in seconds since 1970.
     pub time: u64,
     /// The group.
     pub group: u16,
@@ -42,17 +42,19 @@ pub struct FailoverRecord {
     pub offset: u64,
     /// The known writes that the new primary has not received: their bytes in the replication stream.
     pub lost_bytes: u64,
-    /// The time for which it was behind, in milliseconds.
+    /// The time for which the new primary was behind, in milliseconds.
     pub lost_ms: u64,
-    /// The old primary has shown the amount, or the new one was in sync. Otherwise it may be higher: its last writes were not seen.
+    /// Whether `lost_bytes` is exact: the old primary has shown the amount, or the new primary was in sync.
+    /// Otherwise the loss may be higher, because the last writes of the old primary were not seen.
     pub is_exact: bool,
     /// The migrating slots in which older keys may be lost, too.
     pub slots: String,
-    /// Whether an operator has requested it.
+    /// Whether an operator has requested the failover.
     pub is_manual: bool,
     /// Identifies the process of the old primary; `None`: the leader has never reached it.
     run_id: Option<String>,
-    /// The replication id that the new primary had as a replica. The old one keeps it until it restarts.
+    /// The replication id that the new primary had as a replica. The old primary keeps this id until it
+    /// restarts.
     history: Option<String>,
     stage: Stage,
 }
@@ -123,7 +125,8 @@ pub(crate) async fn begin(
     } else {
         lineage.coverage(replica).map(|coverage| coverage.offset)
     };
-    // Otherwise, its offset says nothing about the group's data.
+    // The offset only counts if the replica has the group's history, or is too old to report a history. Any
+    // other offset says nothing about the group's data.
     let known = coverage.or_else(|| replica.history.is_none().then_some(replica.offset));
     let loss = known.and_then(|offset| {
         Some(control.servers.recents().of(&lineage.primary, &lineage.run_id)?.loss(offset))
@@ -227,8 +230,8 @@ pub(crate) fn describe(offset: u64, least: Loss) -> String {
     }
 }
 
-/// Reads the exact loss from the last answers of a group's old primaries, before they become replicas. After a restart,
-/// it stays unknown.
+/// Reads the exact loss from the last answers of a group's old primaries, before they become replicas. If an
+/// old primary has restarted, the loss stays unknown.
 pub(crate) async fn correct(control: &Control, group: u16) -> Result<()> {
     let state = |addr: &str| control.servers.last_state(addr);
     let is_open = |record: &FailoverRecord| {
@@ -248,8 +251,8 @@ pub(crate) async fn correct(control: &Control, group: u16) -> Result<()> {
                 None => record.history.is_some() && record.history == old.history,
             };
             if is_same && old.link.is_none() {
-                (record.lost_bytes, record.is_exact) =
-                    (old.offset.saturating_sub(record.offset), true);
+                record.lost_bytes = old.offset.saturating_sub(record.offset);
+                record.is_exact = true;
             }
             Some(record.clone())
         });

@@ -10,11 +10,11 @@ use tokio::sync::Mutex;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Maintained {
     pub(crate) run_id: String,
-    /// Whether it has served reads.
+    /// Whether the server has served reads before its maintenance.
     pub(crate) serves_reads: bool,
 }
 
-/// By address.
+/// The servers in maintenance, by address.
 pub(crate) type MaintainedServers = BTreeMap<String, Maintained>;
 
 /// What the leader has configured in the Sentinels.
@@ -28,7 +28,7 @@ pub(crate) struct Configuration {
 
 #[derive(Default)]
 pub(crate) struct Configured {
-    /// The Sentinels of the product at that time.
+    /// The Sentinels that the product had at the last configuration.
     pub(crate) servers: Vec<String>,
     /// The addresses of Sentinels and the tokens of proxies that need nothing more.
     pub(crate) finished: BTreeSet<String>,

@@ -1,7 +1,8 @@
 //! Whether a server is still the primary that has the data of its group.
 //!
-//! Invariants: O-2 an operation reads, writes and deletes keys only through [`CheckedPrimaries`]. Its connections fail if they
-//! reach another process. A server that does not answer gives no such value. Failovers need none.
+//! Invariants: O-2 an operation reads, writes and deletes keys only through [`CheckedPrimaries`], whose
+//! connections fail if they reach another process. A primary that does not answer cannot be checked.
+//! Failovers need no such check.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -14,7 +15,8 @@ use super::Control;
 use crate::error::{DashboardError, Result};
 use crate::product::{Batch, Position, PrimaryState, Product, Refusal, is_promoting, slot_set};
 
-/// The processes that were the primaries of some groups, and had their data. It cannot outlast the term of its leader.
+/// The processes that were the primaries of some groups, and had their data. This value cannot outlast the
+/// term of its leader.
 pub(crate) struct CheckedPrimaries<'c> {
     control: &'c Control,
     by_group: BTreeMap<u16, Process>,
@@ -23,7 +25,7 @@ pub(crate) struct CheckedPrimaries<'c> {
 struct Process {
     addr: BackendAddr,
     run_id: String,
-    /// It changes when the process has been a replica.
+    /// The branch of the replication history, which changes when the process has been a replica.
     branch: Option<Position>,
 }
 
@@ -106,8 +108,8 @@ impl CheckedPrimaries<'_> {
         Some(KeyTransfer::new(request, context, observer))
     }
 
-    /// The primary of each slot. An earlier copy of the product can name one that was replaced before the check, so it only
-    /// provides those of the other groups.
+    /// The primary of each slot. An earlier copy of the product can name a primary that was replaced before
+    /// the check, so `product` only provides the primaries of the groups that were not checked.
     pub(crate) fn of_slots(&self, product: &Product) -> SlotPrimaries {
         let addr = |group| match self.by_group.get(&group) {
             Some(process) => process.addr.as_str(),
@@ -125,14 +127,15 @@ impl CheckedPrimaries<'_> {
         })
     }
 
-    /// Returns when it has.
+    /// Returns when the product has another primary for one of the groups.
     pub(crate) async fn replaced(&self) {
         while !self.is_replaced() {
             self.control.changed.notified().await;
         }
     }
 
-    /// Fails also while a promotion runs: its replica may not get further writes.
+    /// Fails if a primary was replaced, or this leader may not act. Also fails while a promotion runs,
+    /// because the promoted replica may not get further writes.
     pub(crate) fn check_settled(&self) -> Result<(), Refusal> {
         let promotes = self
             .control

@@ -6,7 +6,8 @@
 //! | has `failover = "on"`          | a replica that can take over  | the same                      |
 //! | needs an operator for failovers | the same                     | none; see below               |
 //!
-//! Leftovers also wait there for a replica that is not known to be behind. After its promotion, nothing would delete them.
+//! In the last case, the deletion of leftovers also waits for a replica that is not known to be behind. After
+//! the promotion of that replica, nothing would delete the leftovers.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -79,8 +80,9 @@ impl Control {
         Some(replicas)
     }
 
-    /// Waits until the whole in-sync set of a group has what its primary has now. A replica that stalls leaves meanwhile. It fails
-    /// if that primary is replaced, because its successor may lack the changes.
+    /// Waits until the whole in-sync set of a group has what its primary has now. A replica that stalls
+    /// leaves the set meanwhile. The wait fails if the primary is replaced, because its successor may lack
+    /// the changes.
     pub(crate) fn confirm_set(
         &self,
         group: u16,

@@ -18,14 +18,14 @@ fn is_strict(control: &Control) -> bool {
     control.read(|product| product.durability().mode == DurabilityMode::Strict)
 }
 
-/// The members of a group whose writes depend on them.
+/// The in-sync set of a group, if the mode is `strict` and the group has or receives slots.
 fn needed_members(control: &Control, group: u16) -> Option<RunIds> {
     let is_needed =
         is_strict(control) && control.read(|product| product.used_groups().contains(&group));
     is_needed.then(|| control.read(|product| product.durability().set_of(group).members))
 }
 
-/// Before a server is taken out of use.
+/// Refuses to take a server out of use if its group would then have no in-sync replica.
 pub(crate) async fn check_spare(control: &Control, group: u16, addr: &str) -> Result<(), Refusal> {
     let members = needed_members(control, group)
         .filter(|members| members.len() > 1 && members.contains_key(addr));
@@ -45,7 +45,8 @@ pub(crate) async fn check_spare(control: &Control, group: u16, addr: &str) -> Re
     )))
 }
 
-/// Before a planned promotion. The set of a new primary that was no member begins without replicas.
+/// Refuses a planned promotion of a replica that does not join the in-sync set in time. The set of a new
+/// primary that was no member begins without replicas.
 pub(crate) async fn check_successor(
     control: &Control,
     group: u16,
@@ -67,7 +68,8 @@ pub(crate) async fn check_successor(
     )))
 }
 
-/// Before keys move one by one. From then on, the target takes the writes of their slots.
+/// Refuses a target without an in-sync replica, before keys move one by one. From then on, the target takes
+/// the writes of the moving slots.
 pub(crate) fn check_target(control: &Control, group: u16) -> Result<(), Refusal> {
     if !is_strict(control) {
         return Ok(());

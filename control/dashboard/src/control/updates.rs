@@ -5,9 +5,9 @@
 //! lock             apply ─► all proxies ─► store         (a refusal restores the previous slots)
 //! ```
 //!
-//! A proxy always receives the current state of a slot, and one update at a time. Updates are numbered, and proxies
-//! refuse those that arrive late, also from an earlier leader. If a proxy does not accept one, it is marked, and the leader
-//! updates it as soon as it answers.
+//! A proxy always receives the current state of a slot, and one update at a time. Updates are numbered, and
+//! proxies refuse updates that arrive late, also from an earlier leader. A proxy that does not accept an
+//! update is marked, and the leader updates it as soon as it answers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ use crate::clients::proxies::Patience;
 use crate::error::{DashboardError, Result};
 use crate::product::ProductChange;
 
-/// The timeout for locking slots. Clients of the other proxies wait for so long if one proxy hangs.
+/// The timeout for locking slots. If one proxy hangs, the clients of the other proxies wait for this time.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) const LOCK: Patience =
     Patience { limit: LOCK_TIMEOUT, cut_off_after: None, give_up_after: Some(LOCK_TIMEOUT) };
@@ -40,12 +40,12 @@ const FILL: Patience =
 /// What a leader has sent to the proxies.
 #[derive(Default)]
 pub(super) struct Updates {
-    /// Held while a proxy is updated, by token. So one that does not answer delays no other.
+    /// Held while a proxy is updated, by token. So a proxy that does not answer delays no other proxy.
     turns: RefCell<BTreeMap<String, Arc<Mutex<()>>>>,
     sent: Cell<u64>,
     /// The tokens of proxies that may have an older version of the slots.
     outdated: RefCell<BTreeSet<String>>,
-    /// Held while all slots are.
+    /// Held during a hold of all slots.
     pub(super) holding_all: Mutex<()>,
 }
 
@@ -97,8 +97,10 @@ impl Control {
         self.fill(&[]).await
     }
 
-    /// Proxies that do not answer and have no lease count as updated: they send no requests before they have the current
-    /// slots. Waits up to `lease_limit` for the end of a lease.
+    /// Sends the current state of some slots to all proxies.
+    ///
+    /// Proxies that do not answer and have no lease count as updated: they send no requests before they have
+    /// the current slots. Waits up to `lease_limit` for the end of a lease.
     pub(super) async fn fill_within(
         &self,
         slots: &[u16],
@@ -152,7 +154,7 @@ impl Control {
         let _turn = self.filling(&proxy.token).lock_owned().await;
         self.check_current()?;
         if self.read(|product| product.proxy(&proxy.token).is_none()) {
-            // It would never receive later updates.
+            // A removed proxy would never receive later updates.
             return Err("it was removed from the product".to_owned());
         }
         let forms = self.read(|product| product.all_forms(proxy));
@@ -166,7 +168,7 @@ impl Control {
     pub(crate) async fn enroll(&self, proxy: &Proxy, is_new: bool) -> Result<(), String> {
         let enrolled = self.leases.enroll(proxy, is_new, || self.next_update()).await;
         enrolled.map_err(|error| {
-            // It is not known what is stored.
+            // After a failed write, it is unknown what is stored.
             self.resign();
             error.to_string()
         })
@@ -188,7 +190,8 @@ impl Control {
         self.updates.outdated.borrow().contains(token)
     }
 
-    /// Compares the slots of a proxy, unless an update is in progress. Updates it if they differ.
+    /// Compares the slots of a proxy with those of the product, unless an update is in progress. Updates the
+    /// proxy if they differ.
     pub(crate) async fn compare_proxy(&self, proxy: &Proxy) -> Result<(), String> {
         let is_open = self.leases.is_open(&proxy.token);
         let differs = {

@@ -56,7 +56,7 @@ pub(super) enum ReadError {
 /// Why a change has failed.
 #[derive(Debug, Error)]
 pub(super) enum ChangeError {
-    /// It is stored, but no proxy was notified because of these fences.
+    /// The change is stored, but no proxy was notified because of these fences.
     #[error("stale fences: {}", .0.join(" "))]
     Fenced(Vec<String>),
     #[error("{0}")]
@@ -267,7 +267,7 @@ impl Api {
         url_of(&self.dashboard, path)
     }
 
-    /// An empty list may be `null`.
+    /// Reads a list. The dashboard may send `null` for an empty list.
     async fn list<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<T>, ReadError> {
         Ok(self.get::<Option<Vec<T>>>(path).await?.unwrap_or_default())
     }
@@ -320,8 +320,8 @@ fn offline_servers(group: &OldGroup) -> impl Iterator<Item = (u16, String)> {
     offline.map(|server| (group.id, server.addr.clone()))
 }
 
-/// The primary comes first, and offline servers are left out. In the middle of a promotion there is no primary: then the
-/// group is empty.
+/// Converts a group of Codis 2. The primary comes first, and offline servers are left out. In the middle of a
+/// promotion there is no primary: then the group is empty.
 fn group(old: OldGroup) -> Group {
     let mut servers = old.servers.unwrap_or_default();
     let has_primary = servers.iter().any(|server| server.kind == "master");

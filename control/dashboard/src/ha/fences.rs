@@ -1,7 +1,8 @@
 //! Stale fences of Codis 1.9, Codis 2.0 and RebornDB.
 //!
-//! A proxy that crashes leaves its fence in ZooKeeper. The old dashboard then stores a promotion, but notifies no proxy. Its
-//! API names the fences only in this error. With the address of ZooKeeper, they are found before a primary dies.
+//! A proxy that crashes leaves its fence in ZooKeeper. The old dashboard then stores a promotion, but
+//! notifies no proxy. Its API names the fences only in the error of such a promotion. With the address of
+//! ZooKeeper, stale fences are found before a primary dies.
 //!
 //! Invariants:
 //! F-9 a fence is only removed if its proxy is not registered, and its machine refuses connections to its port. A machine
@@ -95,6 +96,9 @@ async fn watch_in_session(
     }
 }
 
+/// Whether the process of a proxy has certainly ended. Without its fence, a proxy that still runs would miss
+/// a promotion, and keep writing to the old primary.
+///
 /// INVARIANT F-9.
 async fn is_dead(api: &Api, addr: &str) -> bool {
     for _ in 0..CHECKS {

@@ -1,9 +1,9 @@
 //! Which servers have to become replicas: those of a group with a new primary, and those that return.
 //!
-//! Every process finds them from the reported groups, so it does not matter which one has promoted the replica. A server
-//! that an operator has set offline stays offline while it runs.
+//! Every process finds these servers from the reported groups, so it does not matter which process has
+//! promoted the replica. A server that an operator has set offline stays offline while it runs.
 //!
-//! Pure: the caller reads the groups and the servers.
+//! This module does no I/O: the caller reads the groups and the servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,8 @@
 //! Delays a promotion in Codis 1.9 while a registered proxy does not answer.
 //!
-//! If one proxy does not acknowledge a promotion, that dashboard also stops healthy ones. The registration of a dead proxy
-//! ends with its session. Codis 2.0 and RebornDB only stop the proxy itself, so their promotions do not wait.
+//! If one proxy does not acknowledge a promotion, the dashboard of Codis 1.9 also stops healthy proxies. The
+//! registration of a dead proxy ends with its session. Codis 2.0 and RebornDB only stop the silent proxy, so
+//! their promotions do not wait.
 //!
 //! Bounds: [`WAIT_MAX`]; one PING per proxy and attempt.
 
@@ -13,8 +14,8 @@ use tokio::time::Instant;
 
 use super::api::Api;
 
-/// Longer than a session of ZooKeeper with its default settings. A proxy that stays registered runs, and only this process
-/// cannot reach it.
+/// The longest wait, which is longer than a session of ZooKeeper with its default settings. A proxy that
+/// stays registered for this time runs, and only this process cannot reach it.
 const WAIT_MAX: Duration = Duration::from_secs(45);
 
 const PING_TIMEOUT: Duration = Duration::from_secs(1);

@@ -15,7 +15,7 @@ impl Order {
     /// Checks what needs no product.
     ///
     /// # Errors
-    /// It exceeds a limit, or an address may contain a password.
+    /// The order exceeds a limit, or an address may contain a password.
     pub(crate) fn check_form(&self) -> Result<(), Refusal> {
         let addrs = self.addrs();
         check_count("addresses", addrs.len())?;
@@ -48,7 +48,7 @@ impl Order {
         }
     }
 
-    /// The servers, proxies and Sentinels that it names.
+    /// The servers, proxies and Sentinels that the order names.
     fn addrs(&self) -> Vec<&String> {
         match self {
             Self::AddServer { addr, .. }

@@ -10,7 +10,7 @@ use crate::product::Refusal;
 /// What is shown instead of a text that cannot be parsed. Any part of it may be a password.
 pub(crate) const INVALID_SOURCE: &str = "an invalid address";
 
-/// The refusal of such a text.
+/// The refusal of a source that cannot be parsed.
 pub(crate) const SOURCE_FORMS: &str =
     "a source must be `host:port` or `redis://[user:password@]host[:port]`";
 
@@ -33,7 +33,7 @@ impl SourceUrl {
 
     pub(crate) fn parse(&self) -> Result<BackendUrl, Refusal> {
         self.expose().parse().map_err(|error| match error {
-            // These quote a part of the text.
+            // These errors quote a part of the text, which may be a password.
             BackendUrlError::Address(_) | BackendUrlError::Database { .. } => {
                 Refusal::new(SOURCE_FORMS)
             }

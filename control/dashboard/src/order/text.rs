@@ -167,7 +167,7 @@ fn limits(keys_per_second: u64, bytes_per_second: u64) -> String {
     }
 }
 
-/// Such as `slots 0-9 to group 2; slots 10 to offline`.
+/// The slots by their targets, such as `slots 0-9 to group 2; slots 10 to offline`.
 fn targets(slots: &[(u16, u16)]) -> String {
     let mut by_group: BTreeMap<u16, Vec<u16>> = BTreeMap::new();
     for (slot, group) in slots {

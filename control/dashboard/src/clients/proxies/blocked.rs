@@ -1,10 +1,11 @@
 //! Waits for a `codis-proxy` that a hung server blocks.
 //!
-//! It cannot cut off requests. It answers a slot update when the requests in flight have ended, which takes up to its
-//! `backend_recv_timeout`. Until then, it does not answer requests for its statistics either. It also ignores the numbers of
-//! updates, so none must be repeated while an earlier one waits.
+//! A `codis-proxy` cannot cut off requests. It answers a slot update when the requests in flight have ended,
+//! which takes up to its `backend_recv_timeout`. Until then, it does not answer requests for its statistics
+//! either. It also ignores the numbers of updates, so no update must be repeated while an earlier one waits.
 //!
-//! Such a proxy is recognized by a route that it does not have. It answers this request even while it is blocked.
+//! A `codis-proxy` is recognized by a request for a route that it does not have. It answers that request even
+//! while it is blocked.
 //!
 //! Bounds: [`BLOCKED_MAX`] for a response; one probe at a time for each request.
 

@@ -11,12 +11,13 @@
 //! ```
 //!
 //! Invariants:
-//! F-6 a proxy is only stored as bound while its process sends no requests without a lease. So a new process is
-//!     started after it has a lease, or after it is not bound any more.
-//! F-7 a proxy may only have a lease while its slots are current. `Control` allows and revokes leases while it updates
-//!     slots, so that nothing comes in between.
+//! F-6 a proxy is only stored as bound to a lease while its process sends no requests without a lease. So a
+//! new process is started after it has a lease, or after it is not bound any more.
+//! F-7 a proxy may only have a lease while its slots are current. `Control` allows and revokes leases while
+//! it updates slots, so that nothing comes in between.
 //! F-21 a lease is revoked when its node is deleted, and afterwards the proxy has a moment without a grant.
-//! F-22 the stored panels of a bound proxy include the one that it uses.
+//! F-22 the stored panels of a bound proxy include the panel of dashboards that the proxy asks to extend its
+//! lease.
 
 mod grants;
 mod panels;
@@ -39,7 +40,8 @@ use super::{Patience, Proxies};
 use crate::clients::store::{Document, Store};
 use crate::settings::DashboardSettings;
 
-/// How long a proxy may take for an update before its lease is revoked, if it has none. Also, it may wait for replies.
+/// How long a proxy may take for an update before the leader tries to revoke its lease. The time for which
+/// the proxy may wait for replies is added.
 const REVOKE_DELAY: Duration = Duration::from_millis(500);
 
 /// The pause between two attempts to revoke a lease.
@@ -50,11 +52,12 @@ const ORDER_PERIOD: Duration = Duration::from_secs(60);
 
 /// The coordinator in which proxies get their leases.
 pub(crate) struct LeaseSource {
-    /// Its kind, as in the settings.
+    /// The kind of the coordinator, as in the settings.
     pub(crate) kind: String,
-    /// Its addresses.
+    /// The addresses of the coordinator.
     pub(crate) addrs: String,
-    /// The session timeout that it has chosen for this dashboard. Proxies request the same one.
+    /// The session timeout that the coordinator has chosen for this dashboard. Proxies request the same
+    /// timeout.
     pub(crate) session: Duration,
     pub(crate) settings: Rc<DashboardSettings>,
     /// The grants of this dashboard.
@@ -65,17 +68,17 @@ pub(crate) struct LeaseSource {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Binding {
-    /// It sends no requests without one.
+    /// The proxy sends no requests without a lease.
     Bound,
-    /// It sends no requests without a lease, and dashboards extend that lease. Older versions
-    /// cannot read this, and so revoke no lease.
+    /// The proxy sends no requests without a lease, and dashboards extend that lease. Older versions cannot
+    /// read this variant, and so revoke no lease.
     Extended {
-        /// The panel that it has confirmed, and perhaps a newer one.
+        /// The panel that the proxy has confirmed, and perhaps a newer panel.
         panels: Vec<Panel>,
-        /// Its lease has ended, and it has not been allowed a new one.
+        /// The lease has ended, and the proxy has not been allowed a new one.
         has_ended: bool,
     },
-    /// It needs one until it receives the order that it needs none.
+    /// The proxy needs a lease until it receives the order that it needs none.
     Leaving,
 }
 
@@ -105,7 +108,7 @@ pub(crate) struct Leases {
     proxies: Rc<Proxies>,
     /// `None`: proxies need no leases.
     source: Option<LeaseSource>,
-    /// By token. Stored.
+    /// The stored binding of each proxy, by token.
     bindings: RefCell<BTreeMap<String, Binding>>,
     /// Held while the bindings are stored.
     saving: Mutex<()>,
@@ -117,14 +120,15 @@ pub(crate) struct Leases {
     panel: RefCell<Option<Panel>>,
     /// Proxies whose lease was revoked.
     revoked: RefCell<BTreeSet<String>>,
-    /// Proxies for which this leader has sent a revocation. One without an answer may be executed at any later time.
+    /// Proxies for which this leader has sent a revocation. A revocation without an answer may be executed at
+    /// any later time.
     targeted: RefCell<BTreeSet<String>>,
     /// Why proxies have no lease.
     missing: RefCell<BTreeMap<String, String>>,
 }
 
 impl Leases {
-    /// With the stored bindings of earlier leaders. Without them, no lease is revoked.
+    /// Loads the bindings that earlier leaders have stored. Without them, no lease is revoked.
     pub(crate) async fn load(
         store: Rc<Store>,
         proxies: Rc<Proxies>,
@@ -189,7 +193,7 @@ impl Leases {
         self.source.as_ref().map_or(Duration::ZERO, |source| source.session * 3 / 2)
     }
 
-    /// The slots of a proxy are current: it may have a lease (INVARIANT F-7).
+    /// Allows a lease to a proxy whose slots are current (INVARIANT F-7).
     pub(crate) async fn allow(&self, token: &str) -> Result<(), CoordinatorError> {
         // ORDER: first, because a write that fails may be executed.
         self.revoked.borrow_mut().remove(token);
@@ -202,7 +206,8 @@ impl Leases {
         Ok(())
     }
 
-    /// Sends a proxy the order whether it needs a lease. `is_new`: its process has not been started, so it may not be bound.
+    /// Tells a proxy whether it needs a lease. `is_new`: its process has not been started, so the proxy must
+    /// not stay bound if it does not confirm the order.
     pub(crate) async fn enroll(
         &self,
         proxy: &Proxy,
@@ -232,7 +237,8 @@ impl Leases {
                 self.informed.borrow_mut().insert(token.clone(), Instant::now());
             }
             Err(error) => {
-                // INVARIANT F-6.
+                // INVARIANT F-6. The new process would send requests without a lease, while a failover relies
+                // on the lease.
                 if is_new {
                     self.bind(token, |_| None).await?;
                 }
@@ -243,13 +249,13 @@ impl Leases {
         Ok(())
     }
 
-    /// The panel for the next order. It is stored first (INVARIANT F-22). One that the proxy has not confirmed is repeated,
-    /// so there are at most two.
+    /// The panel for the next order, which is stored first (INVARIANT F-22). A panel that the proxy has not
+    /// confirmed is repeated, so a proxy has at most two panels.
     async fn announce_panel(&self, token: &str) -> Result<Panel, CoordinatorError> {
         let mut panels = match self.binding(token) {
             Some(Binding::Extended { panels, .. }) => panels,
             Some(Binding::Bound) => Vec::new(),
-            // Its lease is not revoked before it has confirmed an order.
+            // The lease of a proxy is not revoked before the proxy has confirmed an order.
             Some(Binding::Leaving) | None => {
                 return Ok(self.panel.borrow().clone().unwrap_or_default());
             }
@@ -278,7 +284,8 @@ impl Leases {
         binding != Some(Binding::with_panels(None, vec![panel]))
     }
 
-    /// Stores that a revoked lease has ended. The caller prevents that it is allowed meanwhile.
+    /// Stores that a revoked lease has ended. The caller makes sure that the lease is not allowed again
+    /// meanwhile.
     pub(crate) async fn store_end(&self, token: &str) -> Result<(), CoordinatorError> {
         let _saving = self.saving.lock().await;
         // ORDER: a write that fails may be executed, and `allow` must undo it.
@@ -302,14 +309,15 @@ impl Leases {
         Ok(())
     }
 
-    /// Asks a proxy through the store to give up its lease, until it is allowed a new one. False: it was asked before.
+    /// Asks a proxy through the store to give up its lease, until it is allowed a new one. Returns false if
+    /// the proxy was asked before.
     pub(crate) async fn dismiss(&self, token: &str) -> Result<bool, CoordinatorError> {
         self.targeted.borrow_mut().insert(token.to_owned());
         self.store.write_lease(token, DISMISSAL).await
     }
 
-    /// Revokes the lease of a proxy that does not answer, as soon as its session and its grants have ended. False if they have not in
-    /// time, or if the proxy needs no lease.
+    /// Revokes the lease of a proxy that does not answer, as soon as its session and its grants have ended.
+    /// Returns false if they have not ended in time, or if the proxy needs no lease.
     pub(crate) async fn revoke(&self, token: &str, limit: Duration) -> bool {
         if !self.is_bound(token) {
             return false;
@@ -346,7 +354,7 @@ impl Leases {
         self.revoke(token, if limit.is_zero() { patience.limit } else { limit }).await
     }
 
-    /// A proxy does not belong to the product any more.
+    /// Forgets a proxy that does not belong to the product any more.
     pub(crate) async fn forget(&self, token: &str) -> Result<(), CoordinatorError> {
         self.revoke(token, Duration::ZERO).await;
         self.targeted.borrow_mut().remove(token);

@@ -1,4 +1,5 @@
-//! Reads the certificates that servers and coordinators present. A renewed file says nothing about them.
+//! Reads the certificates that servers and coordinators present. A renewed file does not show which
+//! certificate a process still uses.
 //!
 //! Bounds: one handshake per [`PERIOD`] and peer, or per [`RENEWAL_PERIOD`] while its certificate is reported.
 

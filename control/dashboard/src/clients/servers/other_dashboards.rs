@@ -28,7 +28,8 @@ pub fn dashboard_among(clients: &[u8]) -> Option<String> {
 }
 
 impl Servers {
-    /// The address of a dashboard that keeps watching a server outside of this product. The error is why the server does not tell.
+    /// The address of a dashboard that keeps watching a server outside of this product. An error means that
+    /// the server does not list its clients.
     pub(crate) async fn other_dashboard(&self, addr: &str) -> Result<Option<String>, ClientError> {
         let end = Instant::now() + PATIENCE;
         loop {

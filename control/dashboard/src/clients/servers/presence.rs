@@ -10,7 +10,8 @@ use tokio::time::timeout;
 
 use super::{ANSWER_TIMEOUT, Servers, name};
 
-/// A machine that has lost its power closes nothing, and a server closes idle connections.
+/// The connection needs PINGs: a machine that has lost its power closes nothing, and a server closes idle
+/// connections.
 const PING_PERIOD: Duration = Duration::from_secs(1);
 
 /// An open connection to a server, which closes when the process of the server ends.

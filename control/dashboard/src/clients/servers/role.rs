@@ -17,7 +17,7 @@ use crate::product::failover::Permit;
 use crate::product::profile::{Disk, IGNORES_DISK};
 use crate::product::{PARKED, ServerState};
 
-/// The name in all versions, and that since Redis 5.
+/// The commands that change a role: the name in all versions, and the name since Redis 5.
 const COMMANDS: [&str; 2] = ["SLAVEOF", "REPLICAOF"];
 
 /// Disconnects the clients of a server, so that they notice its new role.
@@ -31,13 +31,14 @@ pub(crate) enum NewRole<'a> {
     Primary,
     /// A replica of this address, whose data replaces its own (INVARIANT W-3).
     Replica(&'a str, &'a Permit),
-    /// A replica without a primary. It is not saved in the configuration file.
+    /// A replica without a primary. This role is not saved in the configuration file.
     Parked,
 }
 
 impl Servers {
-    /// Gives a server a role, if `is_expected` holds for its state on the same connection. So no other process gets it.
-    /// Returns the error of a server that cannot save the role in its configuration file.
+    /// Gives a server a role, if `is_expected` holds for its state on the same connection. So no other
+    /// process at the address can get the role. Returns the error of a server that cannot save the role in
+    /// its configuration file.
     pub(crate) async fn set_role(
         &self,
         addr: &str,
@@ -54,7 +55,7 @@ impl Servers {
             if !is_expected(&before) {
                 return Ok(Err(format!("{addr} has changed in the meantime")));
             }
-            // INVARIANT D-18.
+            // INVARIANT D-18. The CONFIG REWRITE of a role change must not save the delay 0 of a backup.
             self.restore_delay(addr, &mut client).await?;
             let unsaved = self.change_role(&mut client, role, &before).await?;
             self.expire_settings(addr);
@@ -93,11 +94,11 @@ impl Servers {
             return Ok(None);
         }
         if matches!(role, NewRole::Replica(..)) && before.profile.disk == Disk::Fatal {
-            // It would abort at the first write of its primary.
+            // The server would otherwise abort at the first write of its primary.
             client.request(&[b"CONFIG", b"SET", IGNORES_DISK.as_bytes(), b"yes"]).await?;
         }
         if self.limits_writes && role == NewRole::Primary {
-            // Its replicas connect later.
+            // The new primary must accept writes before its replicas have connected.
             client.request(&[b"CONFIG", b"SET", b"min-slaves-to-write", b"0"]).await?;
         }
         let [old_name, new_name] = COMMANDS.map(|name| [name, host, port].map(str::as_bytes));
@@ -207,7 +208,7 @@ async fn revoke_source_users(client: &mut RedisClient) -> Result<(), ClientError
     Ok(())
 }
 
-/// Deletes the users that proxies have left on a former primary, as far as it permits that.
+/// Deletes the users that proxies have left on a former primary, as far as the server permits that.
 pub(super) async fn remove_script_users(client: &mut RedisClient) -> Result<(), ClientError> {
     match net::script_users::remove_abandoned(client, None, |_| false).await {
         Err(ClientError::Refused { .. }) => Ok(()),

@@ -77,12 +77,13 @@ async fn sentinels_and_indexes(
     Ok(fields)
 }
 
-/// A replica gets the port by which the dashboard reaches its primary, and `tls-replication` has to fit that.
+/// Why the replication of a server would not work with its address in the product, if so. A replica gets the
+/// port by which the dashboard reaches its primary, and `tls-replication` has to fit that port.
 async fn port_mismatch(
     client: &mut RedisClient,
     addr: &str,
 ) -> Result<Option<String>, ClientError> {
-    // Otherwise, another program may add TLS.
+    // A server without a TLS port is not checked, because another program may add TLS for it.
     if setting(client, "tls-port").await?.is_none_or(|port| port == "0") {
         return Ok(None);
     }

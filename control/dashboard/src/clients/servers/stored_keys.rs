@@ -7,11 +7,12 @@ use net::ClientError;
 
 use super::{Servers, name};
 
-/// The reply to PTTL for a key that does not exist. That for a key without a deadline is -1.
+/// The reply to PTTL for a key that does not exist. The reply for a key without a deadline is -1.
 const MISSING_KEY: i64 = -2;
 
 impl Servers {
-    /// `None`: the server does not have the key. The caller limits the time.
+    /// The type, size and time to live of a key. `None` if the server does not have the key. The caller
+    /// limits the time.
     pub(crate) async fn stored_key(
         &self,
         addr: &str,

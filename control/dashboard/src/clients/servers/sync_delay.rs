@@ -2,7 +2,8 @@
 //!
 //! The delay protects the replicas of a primary that restarts empty, so a 0 must neither stay nor reach a file.
 //!
-//! Invariants: D-18 the old value is stored before it changes. Every leader restores it, also before a CONFIG REWRITE.
+//! Invariants: D-18 before a backup changes the `repl-diskless-sync-delay` of a server, the old value is
+//! stored. Every leader restores that value, also before a CONFIG REWRITE.
 
 use std::sync::Arc;
 
@@ -24,19 +25,20 @@ pub(crate) struct SyncDelay {
 }
 
 impl SyncDelay {
-    /// Call it only when the old value is stored.
+    /// Sets the delay to 0. The old value must have been stored before.
     pub(crate) async fn remove(&mut self) -> Result<(), ClientError> {
         set(&mut self.client, 0).await
     }
 
-    /// [`Servers::restore_delays`] checks the result.
+    /// Tries to set the old delay again. [`Servers::restore_delays`] checks the result.
     pub(crate) async fn restore(mut self) {
         let _ = within(ANSWER_TIMEOUT, set(&mut self.client, self.seconds)).await;
     }
 }
 
 impl Servers {
-    /// Checks that the delay of a server can change, and notes that it is owed. `None`: it has none.
+    /// Checks that the delay of a server can change, and notes that it has to be restored. `None` if the
+    /// server has no delay.
     pub(crate) async fn sync_delay(&self, addr: &str) -> Result<Option<SyncDelay>, ClientError> {
         within(ANSWER_TIMEOUT, async {
             let changing =
@@ -58,14 +60,15 @@ impl Servers {
             let changing = self.contact(&addr, |contact| Arc::clone(&contact.changing));
             let Ok(_changing) = changing.try_lock() else { return };
             let restored = self.talk(&addr, async |client| self.restore_delay(&addr, client).await);
-            // It is still owed after an error.
+            // After an error, the delay is still owed.
             let _ = within(ANSWER_TIMEOUT, restored).await;
         };
         let owed = Vec::from_iter(self.owed_delays.borrow().keys().cloned());
         join_all(owed.into_iter().map(restore)).await;
     }
 
-    /// Any other value than 0 comes from an operator, or from a restart.
+    /// Restores the owed delay of a server if its delay is still 0. Any other value comes from an operator or
+    /// from a restart, and stays.
     pub(super) async fn restore_delay(
         &self,
         addr: &str,
@@ -76,7 +79,7 @@ impl Servers {
         match reply.as_array() {
             Some([_, value]) if value.as_str() == Some("0") => set(client, seconds).await?,
             Some(_) => {}
-            // It refuses CONFIG REWRITE, too.
+            // A server that refuses CONFIG GET refuses CONFIG REWRITE, too.
             None => return Ok(()),
         }
         self.owed_delays.borrow_mut().remove(addr);

@@ -1,7 +1,7 @@
 //! Finds out whether a primary that answers also accepts writes.
 //!
-//! INFO only shows that it may not: settings decide about a failed save, and few servers have a field for a pause. So such a
-//! server gets a write that changes nothing. Other servers get none.
+//! INFO only shows that a primary may refuse writes: settings decide about a failed save, and few servers
+//! have a field for a pause. So such a primary gets a write that changes nothing. Other servers get no write.
 //!
 //! Bounds: one write after each INFO, with [`ANSWER_TIMEOUT`].
 
@@ -16,11 +16,11 @@ const EMPTY_WRITE: [&[u8]; 4] = [b"SETRANGE", b"keyway-write-check", b"0", b""];
 /// Why a primary executes no writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum WriteRefusal {
-    /// Its reply.
+    /// The server refuses writes with this error.
     Error(String),
     /// Writes wait, although the server answers INFO.
     Paused,
-    /// Unknown: it refuses the check itself with this reply.
+    /// It is unknown whether writes work, because the server refuses the check itself with this reply.
     Unknown(String),
 }
 
@@ -47,7 +47,7 @@ impl Servers {
                 let error =
                     format!("{:.200}", reply.as_error()?.split(". ").next()?.trim_end_matches('.'));
                 match error.split(' ').next()? {
-                    // Its state is checked before the type of the key.
+                    // A server checks whether it accepts writes before it checks the type of the key.
                     "WRONGTYPE" => None,
                     "ERR" | "NOPERM" => Some(WriteRefusal::Unknown(error)),
                     _ => Some(WriteRefusal::Error(error)),

@@ -10,7 +10,8 @@
 //! a persistent node whose dashboard does not answer is replaced. Every write of a leader checks the second
 //! node, so a leader whose session has ended without its notice cannot write any more.
 //!
-//! Invariants: D-5 at most one dashboard can write in a term, and no earlier one.
+//! Invariants: D-5 at most one dashboard can write to the store in a term, and the leader of an earlier term
+//! cannot write any more.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +39,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) enum Elected {
     /// This dashboard is the leader.
     Leader(TermNode),
-    /// Another one is. The watch fires when its node changes.
+    /// Another dashboard is the leader. The watch fires when its node changes.
     Follower(Box<Dashboard>, Watch),
 }
 
@@ -125,7 +126,7 @@ async fn next_term(
     let path = leader.parent().unwrap_or_else(NodePath::root).child("keyway")?;
     let old = coordinator.read(&path).await?;
     let last = old.as_ref().and_then(|node| std::str::from_utf8(&node.data).ok()?.parse().ok());
-    // The time, because a product can be created again while its proxies run.
+    // The number is at least the current time, because a product can be created again while its proxies run.
     let number = unix_time_ms().max(last.unwrap_or(0) + 1);
     let data = number.to_string().into_bytes();
     let (version, change) = match old {
@@ -162,7 +163,8 @@ async fn answers(http: &HttpClient, dashboard: &Dashboard) -> bool {
         // Another program may listen at the address by now.
         let model: Option<Dashboard> = serde_json::from_slice(&response.body).ok();
         if let Some(model) = model.filter(|model| model.token == dashboard.token) {
-            // The next process at this address has the same token. It may be this one.
+            // The next process at this address has the same token, and may even be this process. So the
+            // processes are compared.
             return model.pid == dashboard.pid && model.start_time == dashboard.start_time;
         }
     }

@@ -1,7 +1,8 @@
 //! The format version of a product: the node `format`, with the data `{"format":1}`.
 //!
-//! It applies to all nodes of the product, which keep the form that Codis and older versions read. A product
-//! without the node has format 1. New fields and nodes that older versions may ignore need no new format.
+//! The version applies to all nodes of the product, which keep the form that Codis and older versions read. A
+//! product without the node has format 1. New fields and nodes that older versions may ignore need no new
+//! format.
 
 use coordinator::codis3::token_of_name;
 use coordinator::{CoordinatorError, NodePath};
@@ -59,7 +60,8 @@ impl Store {
         )
     }
 
-    /// The node of the format and the notice after some changes, if they concern them.
+    /// The new node of the format and the new notice after some changes. Empty if the changes leave all
+    /// formats as they are.
     pub(super) fn format_nodes(
         &self,
         changes: &[ProductChange],

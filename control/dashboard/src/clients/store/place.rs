@@ -87,7 +87,7 @@ impl Place {
         match self {
             Self::Coordinator { kind: Kind::Etcd, .. } => CHANGES_MAX_OF_ETCD,
             Self::Coordinator { kind: Kind::ZooKeeper, .. } => CHANGES_MAX_OF_ZOOKEEPER,
-            // They have no limit.
+            // Local directories have no limit.
             Self::Directory(_) | Self::Filesystem(_) => usize::MAX,
         }
     }

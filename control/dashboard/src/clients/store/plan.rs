@@ -64,7 +64,7 @@ impl Store {
         Ok(())
     }
 
-    /// Completes the change of an earlier leader. A new leader calls it first.
+    /// Completes the change of an earlier leader. A new leader calls this function first.
     pub(crate) async fn complete_plan(&self) -> Result<Found, CoordinatorError> {
         self.check_format().await?;
         let plan: Vec<PlannedNode> =

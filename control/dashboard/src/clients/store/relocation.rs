@@ -4,7 +4,8 @@
 //! lead in the directory ─► lead in the coordinator ─► write the product in one change ─► mark the directory as moved
 //! ```
 //!
-//! It can be repeated after a crash: the generations show whether the coordinator has the product already.
+//! The move can be repeated after a crash: the generations show whether the coordinator has the product
+//! already.
 
 use std::path::PathBuf;
 
@@ -34,9 +35,9 @@ pub enum RelocationError {
 pub struct Relocation {
     /// The name of the product.
     pub product_name: String,
-    /// Where it was stored before it had a coordinator.
+    /// Where the product was stored before it had a coordinator.
     pub directory: PathBuf,
-    /// Where it belongs.
+    /// Where the product belongs now.
     pub place: Place,
 }
 

@@ -24,14 +24,14 @@ pub(crate) async fn risk_of_server(control: &Control, group: u16, addr: &str) ->
     let others = join_all(members.iter().filter(|other| *other != addr).map(ask)).await;
     let others = Vec::from_iter(others.into_iter().flatten());
     let Some(own) = own else {
-        let has_keys =
+        let has_all_writes =
             |(other, info): &(String, ServerInfo)| is_in_sync(control, group, other, info);
         if others.is_empty() {
             return Some(format!(
                 "no server of group {group} answers, so {addr} may have the only copy of its keys"
             ));
         }
-        if !is_awaited(control, group, addr) || others.iter().any(has_keys) {
+        if !is_awaited(control, group, addr) || others.iter().any(has_all_writes) {
             return None;
         }
         return Some(format!(
@@ -70,7 +70,7 @@ pub(crate) async fn risk_of_group(control: &Control, group: u16) -> Option<Strin
     risk_of_keys(control, group, || served_slots(control, group)).await
 }
 
-/// The risk of removing it after its slots have migrated, and its leftovers are deleted.
+/// The risk of removing a group after its slots have migrated, and its leftovers are deleted.
 pub(crate) async fn risk_of_drain(control: &Control, group: u16) -> Option<String> {
     let known = || {
         let leftovers = control.read(|product| leftovers_in(product, group));
@@ -79,7 +79,7 @@ pub(crate) async fn risk_of_drain(control: &Control, group: u16) -> Option<Strin
     risk_of_keys(control, group, known).await
 }
 
-/// The risk if the primary of a group has keys of other slots than these.
+/// The risk of removing a group whose primary has keys outside of `slots`.
 async fn risk_of_keys(
     control: &Control,
     group: u16,

@@ -47,9 +47,10 @@ fn hidden_on(
     found: &BTreeMap<u16, Option<KeyCensus>>,
 ) -> Option<String> {
     let keys = |group: u16, slot: u16| Some(found.get(&group)?.as_ref()?.count([slot]).keys);
-    let has_more = |one: &Assignment| {
+    let has_more = |assignment: &Assignment| {
         // A group that does not answer may have a key.
-        one.new != 0 && keys(group, one.slot).unwrap_or(1) > keys(one.new, one.slot).unwrap_or(0)
+        let Assignment { slot, new, .. } = *assignment;
+        new != 0 && keys(group, slot).unwrap_or(1) > keys(new, slot).unwrap_or(0)
     };
     let others = assignments.iter().filter(|assignment| assignment.new != group);
     let at_risk: Vec<u16> = others

@@ -1,4 +1,5 @@
-//! Whether the slots of a backup fit the keys on its servers. Slots may have migrated since it was saved.
+//! Whether the slots of a backup fit the keys on its servers. Slots may have migrated since the backup was
+//! saved.
 
 use std::collections::BTreeMap;
 
@@ -8,15 +9,16 @@ use super::censuses;
 use crate::control::Control;
 use crate::product::{Product, slots_text};
 
-/// A row of empty slots is suspect if it is less likely than this.
+/// A run of consecutive empty slots is suspect if its probability is below this value.
 const CHANCE_MIN: f64 = 1e-9;
 
 /// What the keys say about a table.
 #[derive(Debug, Default)]
 pub(crate) struct KeyEvidence {
-    /// The slots whose keys are in another group, by that group. 0: in none of the table.
+    /// The slots whose keys are in another group, by that group. Under 0 are the slots whose keys seem to be
+    /// in no group of the table.
     pub(crate) moved: BTreeMap<u16, Vec<u16>>,
-    /// The slots of which their own group and another one have keys.
+    /// The slots that have keys both in their own group and in another group.
     pub(crate) disputed: Vec<u16>,
     /// What cannot be checked.
     pub(crate) doubts: Vec<String>,
@@ -76,7 +78,8 @@ impl KeyEvidence {
     }
 }
 
-/// The rows of empty slots that the hash function does not explain. `slots` says of each whether it is empty.
+/// The runs of consecutive empty slots that the hash function does not explain. `slots` says of each slot
+/// whether it is empty.
 fn unlikely_gaps(slots: &[(u16, bool)]) -> Vec<u16> {
     let number = |count: usize| f64::from(u16::try_from(count).unwrap_or(u16::MAX));
     let chance =

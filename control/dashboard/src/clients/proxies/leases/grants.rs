@@ -1,7 +1,9 @@
-//! When this dashboard has last extended the lease of each proxy. It needs no coordinator, and nothing is stored.
+//! When this dashboard last extended the lease of each proxy. An extension needs no coordinator, and nothing
+//! is stored.
 //!
 //! Invariants:
-//! F-20 the reported time is never too long: an earlier process may have extended every lease until this one started.
+//! F-20 a dashboard never reports too long a time since it last extended a lease. It assumes that its
+//! previous process has extended every lease until the current process started.
 //!
 //! Bounds: [`PROXIES_MAX`] entries.
 
@@ -16,9 +18,9 @@ const PROXIES_MAX: usize = 4096;
 /// When this dashboard last extended the lease of each proxy.
 #[derive(Debug)]
 pub(crate) struct Grants {
-    /// By token.
+    /// The time of the last grant to each proxy, by token.
     last: RefCell<BTreeMap<String, Instant>>,
-    /// Earlier grants are not known.
+    /// Grants before this time are not known.
     known_since: Cell<Instant>,
 }
 

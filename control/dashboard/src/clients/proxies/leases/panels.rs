@@ -1,7 +1,8 @@
 //! The dashboards that can extend leases, and the check that they do not extend one.
 //!
-//! A proxy needs grants from a majority of its panel. So it has none if so many members have given none that the others
-//! are no majority. The panel of a proxy follows the running dashboards, see docs/internals/decisions/0016.
+//! A proxy needs grants from a majority of its panel. So the proxy has no valid grant if the dashboards that
+//! may have given one are no majority. The panel of a proxy follows the running dashboards, see
+//! docs/internals/decisions/0016.
 //!
 //! Bounds: one question per dashboard and proxy at a time, for [`QUESTION_TIMEOUT`].
 
@@ -24,7 +25,7 @@ const DRIFT: u32 = 20;
 /// The dashboards that a proxy asks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Panel {
-    /// Their addresses.
+    /// The addresses of the dashboards.
     dashboards: BTreeSet<String>,
     /// How long a grant lasts.
     grant_ms: u64,
@@ -42,7 +43,8 @@ impl Panel {
         Grantors { number, grant_ms: self.grant_ms, dashboards }
     }
 
-    /// Whether no majority can have a grant, if these dashboards have given none for so long.
+    /// Whether no majority can have given a valid grant. `unused` has the time since the last grant of each
+    /// dashboard that has answered.
     fn has_no_grant(&self, unused: &[(String, Duration)]) -> bool {
         let grant = Duration::from_millis(self.grant_ms);
         let is_over = |(addr, unused_for): &&(String, Duration)| {
@@ -113,7 +115,8 @@ impl Leases {
         !self.panels(token).is_empty()
     }
 
-    /// Updates the panel for new orders: the registered dashboards that have answered once. Older versions do not.
+    /// Updates the panel for new orders: the registered dashboards that have answered once. Dashboards of
+    /// older versions do not answer.
     pub(crate) async fn read_panel(&self) {
         let Some(source) = &self.source else { return };
         let Ok(running) = self.store.dashboards().await else { return };
