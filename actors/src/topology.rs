@@ -116,7 +116,7 @@ pub enum FillError {
         "requests of the slots were still in flight after {0:?}, nothing was changed: try again"
     )]
     Deadline(Duration),
-    /// Servers would migrate slots in a cycle (O-1).
+    /// Servers would migrate slots in a cycle (N-7).
     #[error(
         "the migration of slot {0} {refusal}: nothing was changed, wait until other slots \
          have moved",
@@ -193,7 +193,7 @@ pub struct LockSlots {
 pub struct ChangeLock {
     /// The change.
     pub change: LockChange,
-    /// Refuses to lock slots if servers would migrate them in a cycle (O-1). Only a simulation of the
+    /// Refuses to lock slots if servers would migrate them in a cycle (N-7). Only a simulation of the
     /// consequences sets this to false.
     pub refuses_cycle: bool,
 }

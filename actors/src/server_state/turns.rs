@@ -1,7 +1,7 @@
 //! Which sources move keys to which targets at the moment, for all workers of the proxy.
 //!
 //! A server that moves keys is blocked until the target has replied, so servers that move keys in a
-//! cycle block each other (O-1, `core/routing/src/directions.rs`). Keyway's own mover never creates such
+//! cycle block each other (N-7, `core/routing/src/directions.rs`). Keyway's own mover never creates such
 //! migrations, but a dashboard may. So a migrator takes a turn for each command that moves keys. It
 //! waits if the direction would close a cycle with those in flight, or with those that waited before.
 //!

@@ -19,7 +19,7 @@ use slog::info;
 
 use super::{ChangeLock, FillError, FillSlots, Filled, Order, TopologyActor, WaitingOrder};
 
-/// Assigns slots like [`FillSlots`], but fails if their migration would close a cycle of servers (O-1).
+/// Assigns slots like [`FillSlots`], but fails if their migration would close a cycle of servers (N-7).
 #[derive(Message)]
 #[rtype(result = "Result<Filled, FillError>")]
 pub struct BeginMigration(pub FillSlots);

@@ -19,7 +19,7 @@
 //!
 //! Invariants:
 //!
-//! * L-1 to L-3: see `task`. W-1 and W-2: see `registration`.
+//! * L-1 to L-3: see `task`. L-4 and L-5: see `registration`.
 //! * an action is answered only after its slots have been filled and drained, or while no slot is
 //!   served, and only if it names this process or a dead predecessor (`execution`, `incarnations`).
 //! * invalid nodes of a slot or a group in the coordinator change no route (`routes`).

@@ -9,14 +9,14 @@
 //!
 //! Used by the topology of a proxy, the mover, and the migrators of the workers.
 //!
-//! Invariant O-1: a new direction of migration is refused if it would close a cycle with existing ones.
+//! Invariant N-7: a new direction of migration is refused if it would close a cycle with existing ones.
 //! Servers in a cycle would block each other in `MIGRATE`.
 
 use std::collections::VecDeque;
 
 use crate::BackendAddr;
 
-/// The error text of a migration that is refused because of O-1. The movers of other proxies search
+/// The error text of a migration that is refused because of N-7. The movers of other proxies search
 /// for this text: in this case the migration has not failed, but must wait.
 pub const CYCLE_REFUSAL: &str = "would close a cycle of servers that migrate to each other";
 
@@ -42,7 +42,7 @@ impl Directions {
     }
 
     /// Returns the directions that form a cycle with a new one, in order from its target to its
-    /// source. `None` if there is no cycle (O-1).
+    /// source. `None` if there is no cycle (N-7).
     #[must_use]
     pub fn cycle_with(&self, new: &Direction) -> Option<Vec<Direction>> {
         // Breadth-first search finds the shortest cycle, which is the easiest to explain. Each step

@@ -1,11 +1,11 @@
 //! The phases in which a batch of slots migrates from one server to another.
 //!
 //! ```text
-//!            V-1              V-2             V-5          V-6              V-8
+//!            (1)              (2)             (5)          (6)              (8)
 //! Pending ───────► Preparing ─────► Migrating ───► Moving ─────► Verifying ─────► Finishing ─► Done
-//!    ▲                 │ V-3            │            ▲   V-7         │ V-9           V-10
+//!    ▲                 │ (3)            │            ▲   (7)         │ (9)           (10)
 //!    └── Releasing ◄───┴────────────────┘            └───────────────┴──► Incomplete
-//!      V-4                   V-12
+//!      (4)                   (12)
 //! ```
 //!
 //! | phase     | new assignment on all proxies           | next                                      |
@@ -18,11 +18,11 @@
 //! | Finishing | target                                  | all have confirmed: Done, or Dropped      |
 //!
 //! When a move is cancelled, the keys that have been moved are rolled back: source and target are
-//! swapped, and the batch starts again with Preparing (V-11). This depends on the phase: a Pending
+//! swapped, and the batch starts again with Preparing (step 11). This depends on the phase: a Pending
 //! batch is dropped, a Preparing one is released, and a Finishing one continues. A Migrating batch
 //! is rolled back after all proxies have confirmed this phase. If preparing the rollback fails, the
 //! batch returns to the assignment before the rollback. If the keys turn out to be unable to return,
-//! the batch changes its direction once more in the same way, and ends on the target (V-14).
+//! the batch changes its direction once more in the same way, and ends on the target (step 14).
 //!
 //! Slots that are copied stay on their source until the proxies unlock them. So the locked assignment has no source, and
 //! nothing has to roll back (`control/transfer/src/copy.rs`):
@@ -35,8 +35,8 @@
 //! ```
 //!
 //! The locked assignment is a lock that the proxies share (`slot_lock`). If the driver has not
-//! renewed its lease and the proxies have ended the lock, the batch starts again (V-12). If another
-//! move has changed the slots, the batch ends (V-13).
+//! renewed its lease and the proxies have ended the lock, the batch starts again (step 12). If another
+//! move has changed the slots, the batch ends (step 13).
 //!
 //! This module uses no I/O. The driver executes [`BatchMove::step`] and reports the result. It
 //! saves each phase before it executes the step. All steps can be repeated, so after a crash the
@@ -260,12 +260,12 @@ impl BatchMove {
                 MoveStep::Fill(MoveForm::BeforeRollback)
             }
             MovePhase::Releasing => MoveStep::Fill(MoveForm::Before),
-            // INVARIANT V-20: this phase only follows `Preparing` (V-2).
+            // INVARIANT V-20: this phase only follows `Preparing` (step 2).
             MovePhase::Migrating => MoveStep::Fill(MoveForm::Migrating),
             // INVARIANT V-21: this phase only follows `Migrating` and `Verifying`.
             MovePhase::Moving => MoveStep::MoveKeys,
             MovePhase::Verifying => MoveStep::CheckSource,
-            // INVARIANT V-22: this phase only follows `Verifying` (V-8). After a rollback the
+            // INVARIANT V-22: this phase only follows `Verifying` (step 8). After a rollback the
             // proxies restore the original assignment, including replicas.
             MovePhase::Finishing if self.is_rolling_back => MoveStep::Fill(MoveForm::Before),
             MovePhase::Finishing => MoveStep::Fill(MoveForm::Target),

@@ -18,10 +18,10 @@
 //!
 //! Invariants:
 //!
-//! * J-1: the proxy's Jodis node exists only between the start of the proxy and its shutdown, or until it is
+//! * L-6: the proxy's Jodis node exists only between the start of the proxy and its shutdown, or until it is
 //!   drained, as long as the coordinator is reachable.
-//! * J-2: the proxy's Jodis node is created with all its data, because clients read it immediately.
-//! * J-3: this process replaces the Jodis node of a live proxy at most once, so that two proxies with the
+//! * L-7: the proxy's Jodis node is created with all its data, because clients read it immediately.
+//! * L-8: this process replaces the Jodis node of a live proxy at most once, so that two proxies with the
 //!   same token do not replace each other's node forever.
 
 use std::cell::Cell;

@@ -1,7 +1,7 @@
 //! The processes that a node or an action can name: this one, a dead predecessor, or another proxy.
 //!
 //! Each registration of this process is an incarnation with its own start time. A process counts as a dead
-//! predecessor only if it had the address of this proxy on this machine (W-1): the port is ours now, and its
+//! predecessor only if it had the address of this proxy on this machine (L-4): the port is ours now, and its
 //! process id is unused or ours.
 //!
 //! Bounds: [`STARTS_MAX`] start times.

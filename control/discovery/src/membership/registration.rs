@@ -13,8 +13,8 @@
 //!
 //! Invariants:
 //!
-//! * W-1: the node of a proxy that may be alive is never changed.
-//! * W-2: a proxy that finds another one at its address gives up before it touches the fence. Otherwise it
+//! * L-4: the node of a proxy that may be alive is never changed.
+//! * L-5: a proxy that finds another one at its address gives up before it touches the fence. Otherwise it
 //!   could delete the fence that protects the other proxy's routes.
 
 use std::time::Duration;
@@ -76,7 +76,7 @@ impl MembershipTask {
                 session.retry_until_ok(async |coordinator| coordinator.read(&path).await).await;
             let Some(node) = node.filter(|node| node.stat.is_ours) else { continue };
             // Two proxies that register at the same time see each other here. The later one gives up
-            // (W-2).
+            // (L-5).
             let earlier = self.find_conflict(session, me, Some(node.stat.created)).await;
             let Some(conflict) = earlier else { break };
             let _ = session.coordinator.delete(&path, None).await;
@@ -217,7 +217,7 @@ impl MembershipTask {
         }
     }
 
-    /// Whether a proxy is our predecessor (W-1) and may be replaced. Only the first registration of a
+    /// Whether a proxy is our predecessor (L-4) and may be replaced. Only the first registration of a
     /// process may do that: otherwise two machines with the same name would replace each other forever.
     fn may_replace(&self, other: &Proxy) -> bool {
         !self.has_registered && self.incarnations.is_predecessor(other)
