@@ -168,6 +168,11 @@ impl Store {
             Document::NewerProxies,
             Document::Departed,
             Document::KeyUsage,
+            Document::Import,
+            Document::ConfirmedRules,
+            Document::SyncDelays,
+            Document::Backup,
+            Document::BackupStatus,
         ];
         for name in
             documents.into_iter().chain(product.groups().map(|group| Document::History(group.id)))
@@ -178,6 +183,10 @@ impl Store {
             }
         }
         let mut changes = found.changes_to(product);
+        if product.access() != found.access() {
+            // Otherwise clients could use the incomplete keys of an import or of a load.
+            changes.push(ProductChange::Access(product.access()));
+        }
         changes.extend(
             product
                 .proxies()
@@ -188,3 +197,6 @@ impl Store {
         self.supersede(&changes, &[accepted], &[]).await
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -10,7 +10,7 @@ use crate::product::{Product, ProductChange};
 /// The number of nodes in a transaction of these tests.
 const PART: usize = 2;
 
-async fn store(server: &MemoryStore) -> Store {
+pub(crate) async fn store(server: &MemoryStore) -> Store {
     let coordinator: Arc<dyn Coordinator> = Arc::new(server.connect(Timeouts::default()));
     let paths = Paths::new("shop").unwrap();
     let path = paths.dashboard().parent().unwrap().child("epoch").unwrap();
