@@ -195,7 +195,7 @@ mod tests {
                     // INVARIANT B-1: one.\n\n//! * B-2: two.\n\n\
                     /// First. Second (INVARIANT C-1). Third.\n";
         let page = "* **A-2** other\n* **D-1** a [link](a.md) and\n  more\n| D-2 | cell | code |\n";
-        let index = expected([("docs/internals/a.md", page), ("src/a.rs", code)].into_iter());
+        let index = expected([("docs/internals/style.md", page), ("src/a.rs", code)].into_iter());
         assert_eq!(
             index.strip_prefix(INTRODUCTION).unwrap().lines().collect::<Vec<_>>(),
             [
@@ -204,8 +204,8 @@ mod tests {
                 "| B-1 | One. | `src/a.rs` |",
                 "| B-2 | Two. | `src/a.rs` |",
                 "| C-1 | Second. | `src/a.rs` |",
-                "| D-1 | A link and more. | `docs/internals/a.md` |",
-                "| D-2 | Cell. | `docs/internals/a.md` |",
+                "| D-1 | A link and more. | `docs/internals/style.md` |",
+                "| D-2 | Cell. | `docs/internals/style.md` |",
             ]
         );
     }
