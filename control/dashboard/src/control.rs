@@ -40,6 +40,7 @@ use self::graces::Graces;
 use self::histories::Histories;
 use self::losses::Losses;
 use self::notes::{Configuration, MaintainedServers};
+pub(crate) use self::updates::UpdateError;
 use self::updates::Updates;
 use crate::clients::proxies::Proxies;
 use crate::clients::proxies::leases::Leases;

@@ -39,7 +39,7 @@ use tokio::time::{Instant, sleep};
 pub use self::api::OldDashboardClient;
 
 use self::api::{Api, ChangeError, Reported};
-use self::choice::Choice;
+use self::choice::{Choice, NotReplaced};
 use self::followers::Followers;
 use self::receivers::Receivers;
 use crate::clients::detector::{ALARMED_PAUSE, Detector};
@@ -286,7 +286,7 @@ impl Ha {
             && let Err(error) = self.replace(&reported, group, old, silent_for).await
         {
             warn!(self.log, "a primary is dead, but was not replaced"; "group" => id,
-                "primary" => old, "error" => error);
+                "primary" => old, "error" => %error);
         }
     }
 
@@ -297,19 +297,19 @@ impl Ha {
         group: &Group,
         old: &str,
         silent_for: Duration,
-    ) -> Result<(), String> {
+    ) -> Result<(), NotReplaced> {
         if reported.has_sentinels {
-            return Err("the Sentinels of the product replace its primaries".to_owned());
+            return Err(NotReplaced::HasSentinels);
         }
         let last = self.replaced.borrow().get(&group.id).copied();
         if last.is_some_and(|last| last.elapsed() < self.settings.pause) {
-            return Err("the last failover of the group is too recent".to_owned());
+            return Err(NotReplaced::TooSoon);
         }
         let replicas = group.servers.iter().skip(1).map(|server| server.addr.clone());
         let info = self.read_servers(replicas.collect()).await;
         let (replica, loss) = self.choice.replica(group, &info, silent_for)?;
         if self.settings.is_passive {
-            return Err(format!("--no-maintains is set: promote {}", replica.addr));
+            return Err(NotReplaced::Passive { replica: replica.addr });
         }
         warn!(self.log, "replacing a dead primary"; "group" => group.id, "old" => old,
             "new" => &replica.addr, "loss" => loss);

@@ -4,6 +4,7 @@
 //! [`admin_api::client`].
 
 pub(crate) mod blocked;
+mod errors;
 pub(crate) mod leases;
 
 use std::cell::RefCell;
@@ -19,7 +20,7 @@ use admin_api::http::{HttpClient, HttpError, Method, send};
 use admin_api::lease::LeaseForm;
 use admin_api::liveness::{LIVENESS_PATH, LivenessQuery, LivenessReport};
 use admin_api::moves::MoverReport;
-use admin_api::placement::{DISMISS_PATH, NO_RULES, PLACEMENT_PATH, PlacementReport, VOUCHES_PATH};
+use admin_api::placement::{DISMISS_PATH, PLACEMENT_PATH, PlacementReport, VOUCHES_PATH};
 use admin_api::primaries::PrimariesForm;
 use admin_api::readiness::ReadinessReport;
 use admin_api::stats::Stats;
@@ -32,6 +33,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::time::{Instant, timeout};
+
+pub(crate) use self::errors::{FindError, NamedProxyError, ProxyError};
 
 /// The timeout for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -150,12 +153,12 @@ impl Proxies {
     }
 
     /// Reads the model of the proxy at an address, and checks that it accepts requests of this product.
-    pub(crate) async fn find(&self, addr: &str) -> Result<Proxy, String> {
-        let failed = |error: ApiError| format!("the proxy at {addr}: {error}");
+    pub(crate) async fn find(&self, addr: &str) -> Result<Proxy, FindError> {
+        let failed = |error| FindError::NoModel { addr: addr.to_owned(), error };
         let body = ProxyClient::new(self.http.clone(), addr).model().await.map_err(failed)?;
         let model: Model = parse(&body).map_err(failed)?;
         if model.token.is_empty() {
-            return Err(format!("{addr} is not the admin address of a proxy"));
+            return Err(FindError::NoProxy { addr: addr.to_owned() });
         }
         let proxy = Proxy {
             id: 0,
@@ -173,18 +176,16 @@ impl Proxies {
             datacenter: model.datacenter,
         };
         if proxy.product_name != self.product_name {
-            return Err(format!(
-                "the proxy at {addr} belongs to the product `{}`, this dashboard manages `{}`",
-                proxy.product_name, self.product_name
-            ));
+            return Err(FindError::OtherProduct {
+                addr: addr.to_owned(),
+                found: proxy.product_name,
+                managed: self.product_name.clone(),
+            });
         }
-        self.client(&proxy).get("xping/{xauth}").await.map_err(|error| {
-            format!(
-                "the proxy at {}: {error}; do both have the same `{}`?",
-                proxy.admin_addr,
-                config::setting_names().shared_password
-            )
-        })?;
+        self.client(&proxy)
+            .get("xping/{xauth}")
+            .await
+            .map_err(|error| FindError::NoAccess { addr: proxy.admin_addr.clone(), error })?;
         Ok(proxy)
     }
 
@@ -196,15 +197,14 @@ impl Proxies {
         slots: &[SlotForm],
         next_number: impl Fn() -> (u64, u64),
         Patience { limit, cut_off_after, give_up_after }: Patience,
-    ) -> Result<(), String> {
+    ) -> Result<(), ProxyError> {
         let client = self.client(proxy);
         let announcement = self.announcement.borrow().clone();
         let deadline = Instant::now() + limit;
         let mut lost_conns = 0;
         while Instant::now() < deadline {
             // Each repetition has the current sets, because a hot restart may need them to finish this update.
-            let body = admin_api::durability::join(slots, &self.durability.borrow())
-                .map_err(|error| error.to_string())?;
+            let body = admin_api::durability::join(slots, &self.durability.borrow())?;
             let patience = REPEAT_PERIOD.min(deadline - Instant::now());
             let sent = client.fill_in_order(
                 body,
@@ -218,26 +218,30 @@ impl Proxies {
                 {
                     lost_conns += 1;
                 }
-                Some(answer) => return answer.map(drop).map_err(|error| error.to_string()),
+                Some(answer) => return answer.map(drop).map_err(ProxyError::Api),
                 None => {}
             }
         }
-        Err(late(limit))
+        Err(ProxyError::Late(limit))
     }
 
     /// Lets a proxy accept clients.
-    pub(crate) async fn start(&self, proxy: &Proxy) -> Result<(), String> {
+    pub(crate) async fn start(&self, proxy: &Proxy) -> Result<(), ProxyError> {
         self.put(proxy, "start/{xauth}", Vec::new(), CHANGE_TIMEOUT).await
     }
 
     /// Sets the Sentinels that a proxy follows.
-    pub(crate) async fn set_sentinels(&self, proxy: &Proxy, to: &Sentinels) -> Result<(), String> {
-        let body = serde_json::to_vec(to).map_err(|error| error.to_string())?;
+    pub(crate) async fn set_sentinels(
+        &self,
+        proxy: &Proxy,
+        to: &Sentinels,
+    ) -> Result<(), ProxyError> {
+        let body = serde_json::to_vec(to)?;
         self.put(proxy, "sentinels/{xauth}", body, CHANGE_TIMEOUT).await
     }
 
     /// Lets the clients of a proxy find other proxies.
-    pub(crate) async fn drain(&self, proxy: &Proxy) -> Result<(), String> {
+    pub(crate) async fn drain(&self, proxy: &Proxy) -> Result<(), ProxyError> {
         self.put(proxy, "drain/{xauth}", Vec::new(), STATS_TIMEOUT).await
     }
 
@@ -246,8 +250,8 @@ impl Proxies {
         &self,
         proxy: &Proxy,
         form: Option<&LeaseForm>,
-    ) -> Result<(), String> {
-        let body = serde_json::to_vec(&form).map_err(|error| error.to_string())?;
+    ) -> Result<(), ProxyError> {
+        let body = serde_json::to_vec(&form)?;
         self.put(proxy, "lease/{xauth}", body, LEASE_TIMEOUT).await
     }
 
@@ -256,24 +260,28 @@ impl Proxies {
         &self,
         proxy: &Proxy,
         form: &PrimariesForm,
-    ) -> Result<(), String> {
+    ) -> Result<(), ProxyError> {
         let body = serde_json::to_vec(form).unwrap_or_default();
         let answer =
             timeout(STATS_TIMEOUT, self.client(proxy).put("primaries/{xauth}", body)).await;
-        match answer.map_err(|_| late(STATS_TIMEOUT))? {
+        match answer.map_err(|_| ProxyError::Late(STATS_TIMEOUT))? {
             Ok(_) | Err(ApiError::Status(STATUS_NOT_FOUND)) => Ok(()),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.into()),
         }
     }
 
     /// Lets a proxy keep the servers of all groups.
-    pub(crate) async fn set_groups(&self, proxy: &Proxy, form: &GroupsForm) -> Result<(), String> {
-        let body = serde_json::to_vec(form).map_err(|error| error.to_string())?;
+    pub(crate) async fn set_groups(
+        &self,
+        proxy: &Proxy,
+        form: &GroupsForm,
+    ) -> Result<(), ProxyError> {
+        let body = serde_json::to_vec(form)?;
         self.put(proxy, "groups/{xauth}", body, STATS_TIMEOUT).await
     }
 
     /// Stops a proxy.
-    pub(crate) async fn shut_down(&self, proxy: &Proxy) -> Result<(), String> {
+    pub(crate) async fn shut_down(&self, proxy: &Proxy) -> Result<(), ProxyError> {
         self.put(proxy, "shutdown/{xauth}", Vec::new(), STATS_TIMEOUT).await
     }
 
@@ -336,17 +344,18 @@ impl Proxies {
     }
 
     /// Reads the placement rules of a proxy, and the keys that its clients use together.
-    pub(crate) async fn placement(&self, proxy: &Proxy) -> Result<PlacementReport, String> {
-        let reason = match timeout(READINESS_TIMEOUT, self.client(proxy).get(PLACEMENT_PATH))
-            .await
-            .map(|body| parse(&body?))
-        {
+    pub(crate) async fn placement(
+        &self,
+        proxy: &Proxy,
+    ) -> Result<PlacementReport, NamedProxyError> {
+        let answer = timeout(READINESS_TIMEOUT, self.client(proxy).get(PLACEMENT_PATH)).await;
+        let error = match answer.map(|body| parse(&body?)) {
             Ok(Ok(report)) => return Ok(report),
-            Ok(Err(ApiError::Status(STATUS_NOT_FOUND))) => NO_RULES.to_owned(),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => late(READINESS_TIMEOUT),
+            Ok(Err(ApiError::Status(STATUS_NOT_FOUND))) => ProxyError::NoRules,
+            Ok(Err(error)) => ProxyError::Api(error),
+            Err(_) => ProxyError::Late(READINESS_TIMEOUT),
         };
-        Err(format!("the proxy {}: {reason}", proxy.admin_addr))
+        Err(error.at(proxy))
     }
 
     /// Removes records of a proxy, and returns their number.
@@ -354,13 +363,13 @@ impl Proxies {
         &self,
         proxy: &Proxy,
         dismissal: &Dismissal,
-    ) -> Result<usize, String> {
+    ) -> Result<usize, NamedProxyError> {
         let body = serde_json::to_vec(dismissal).unwrap_or_default();
         let answer = timeout(READINESS_TIMEOUT, self.client(proxy).put(DISMISS_PATH, body)).await;
         let count = answer
-            .map_err(|_| late(READINESS_TIMEOUT))
-            .and_then(|body| body.and_then(|body| parse(&body)).map_err(|error| error.to_string()));
-        count.map_err(|reason| format!("the proxy {}: {reason}", proxy.admin_addr))
+            .map_err(|_| ProxyError::Late(READINESS_TIMEOUT))
+            .and_then(|body| body.and_then(|body| parse(&body)).map_err(ProxyError::Api));
+        count.map_err(|error| error.at(proxy))
     }
 
     /// Gives a proxy the scripts for which operators vouch. A failure does not matter, because the leader compares its list regularly.
@@ -394,20 +403,20 @@ impl Proxies {
     }
 
     /// Reads the slots.
-    pub(crate) async fn slots(&self, proxy: &Proxy) -> Result<Vec<SlotForm>, String> {
+    pub(crate) async fn slots(&self, proxy: &Proxy) -> Result<Vec<SlotForm>, ProxyError> {
         self.get(proxy, "slots/{xauth}").await
     }
 
     /// Reads the groups that a proxy keeps.
-    pub(crate) async fn groups(&self, proxy: &Proxy) -> Result<KeptGroups, String> {
+    pub(crate) async fn groups(&self, proxy: &Proxy) -> Result<KeptGroups, ProxyError> {
         self.get(proxy, "groups/{xauth}").await
     }
 
-    async fn get<T: DeserializeOwned>(&self, proxy: &Proxy, path: &str) -> Result<T, String> {
+    async fn get<T: DeserializeOwned>(&self, proxy: &Proxy, path: &str) -> Result<T, ProxyError> {
         let client = self.client(proxy);
         let answer = timeout(STATS_TIMEOUT, client.get(path)).await;
-        let body = answer.map_err(|_| "no response in time".to_owned())?;
-        body.and_then(|body| parse(&body)).map_err(|error| error.to_string())
+        let body = answer.map_err(|_| ProxyError::LateRead)?;
+        body.and_then(|body| parse(&body)).map_err(ProxyError::Api)
     }
 
     async fn put(
@@ -416,10 +425,10 @@ impl Proxies {
         path: &str,
         body: Vec<u8>,
         limit: Duration,
-    ) -> Result<(), String> {
+    ) -> Result<(), ProxyError> {
         let client = self.client(proxy);
         let answer = timeout(limit, client.put(path, body)).await;
-        answer.map_err(|_| late(limit))?.map(drop).map_err(|error| error.to_string())
+        answer.map_err(|_| ProxyError::Late(limit))?.map(drop).map_err(ProxyError::Api)
     }
 
     fn client(&self, proxy: &Proxy) -> AuthenticatedClient {
@@ -427,10 +436,6 @@ impl Proxies {
         let client = ProxyClient::new(self.http.clone(), &proxy.admin_addr);
         client.with_xauth(xauth, &self.product_name, &self.password)
     }
-}
-
-pub(crate) fn late(limit: Duration) -> String {
-    format!("no response within {}", config::duration_text(limit))
 }
 
 /// Why a proxy or a server has no statistics.

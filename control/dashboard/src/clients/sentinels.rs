@@ -13,6 +13,7 @@ use net::client::within;
 use net::sentinel::{Fields, addr_of, group_of, name_of, servers};
 use net::{ClientError, RedisClient};
 use routing::BackendAddr;
+use thiserror::Error;
 use tokio::net::lookup_host;
 
 use crate::clients::proxies::Unanswered;
@@ -95,12 +96,15 @@ pub(crate) async fn state(
     };
     within(STATE_TIMEOUT, read).await.map_err(|error| match error {
         ClientError::Timeout(_) => Unanswered::Late,
-        error => Unanswered::Error(text(&error)),
+        error => Unanswered::Error(SentinelError::from(error).to_string()),
     })
 }
 
 /// Checks that a server is a Sentinel and can save its configuration.
-pub(crate) async fn check(settings: &DashboardSettings, sentinel: &str) -> Result<(), String> {
+pub(crate) async fn check(
+    settings: &DashboardSettings,
+    sentinel: &str,
+) -> Result<(), SentinelError> {
     let checked = async {
         let mut client = connect(settings, sentinel).await?;
         client.execute(&[b"SENTINEL", b"FLUSHCONFIG"]).await.map(drop)
@@ -113,7 +117,7 @@ pub(crate) async fn configure(
     settings: &DashboardSettings,
     sentinel: &str,
     wanted: &Wanted,
-) -> Result<(), String> {
+) -> Result<(), SentinelError> {
     let configured = async {
         let mut client = connect(settings, sentinel).await?;
         let mut known = BTreeMap::new();
@@ -187,7 +191,7 @@ pub(crate) async fn forget(
     settings: &DashboardSettings,
     sentinel: &str,
     group: Option<u16>,
-) -> Result<(), String> {
+) -> Result<(), SentinelError> {
     let forgotten = async {
         let mut client = connect(settings, sentinel).await?;
         for (name, current) in monitored(&mut client, settings).await? {
@@ -221,8 +225,8 @@ async fn monitored(
 async fn converse(
     settings: &DashboardSettings,
     conversation: impl Future<Output = Result<(), ClientError>>,
-) -> Result<(), String> {
-    within(settings.sentinels.client_timeout, conversation).await.map_err(|error| text(&error))
+) -> Result<(), SentinelError> {
+    within(settings.sentinels.client_timeout, conversation).await.map_err(SentinelError::from)
 }
 
 async fn connect(settings: &DashboardSettings, sentinel: &str) -> Result<RedisClient, ClientError> {
@@ -233,18 +237,31 @@ async fn connect(settings: &DashboardSettings, sentinel: &str) -> Result<RedisCl
         .await
 }
 
-/// The text of an error, with advice if there is any.
-fn text(error: &ClientError) -> String {
-    match error {
-        error if error.is_password_refused() => {
-            "it refuses the password: set `sentinel_auth` of the dashboards and the proxies to \
-             its `requirepass`"
-                .to_owned()
+/// Why a request to a Sentinel failed. The text does not name the Sentinel.
+#[derive(Debug, Error)]
+pub(crate) enum SentinelError {
+    #[error(
+        "it refuses the password: set `sentinel_auth` of the dashboards and the proxies to its \
+         `requirepass`"
+    )]
+    WrongPassword,
+    #[error("it is not a Sentinel")]
+    NoSentinel,
+    #[error("it refuses the request: {reply}")]
+    Refused { reply: String },
+    #[error(transparent)]
+    Connection(ClientError),
+}
+
+impl From<ClientError> for SentinelError {
+    fn from(error: ClientError) -> Self {
+        match error {
+            error if error.is_password_refused() => Self::WrongPassword,
+            ClientError::Refused { reply, .. } if reply.starts_with("ERR unknown command") => {
+                Self::NoSentinel
+            }
+            ClientError::Refused { reply, .. } => Self::Refused { reply },
+            error => Self::Connection(error),
         }
-        ClientError::Refused { reply, .. } if reply.starts_with("ERR unknown command") => {
-            "it is not a Sentinel".to_owned()
-        }
-        ClientError::Refused { reply, .. } => format!("it refuses the request: {reply}"),
-        error => error.to_string(),
     }
 }

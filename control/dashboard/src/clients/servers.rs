@@ -6,6 +6,7 @@
 //! server.
 
 pub(crate) mod certificates;
+mod errors;
 mod named_connections;
 pub(crate) mod other_dashboards;
 mod presence;
@@ -31,6 +32,7 @@ use routing::{BackendAddr, RoutingError};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::Instant;
 
+pub(crate) use self::errors::{PortError, RoleError, StateError};
 pub(crate) use self::role::NewRole;
 pub(crate) use self::writes::{WriteRefusal, high_memory_use};
 use crate::clients::proxies::Unanswered;
@@ -208,11 +210,11 @@ impl Servers {
     }
 
     /// Like [`Self::info`], but returns the fields that the rules use. The error names the server.
-    pub(crate) async fn state(&self, addr: &str) -> Result<ServerState, String> {
+    pub(crate) async fn state(&self, addr: &str) -> Result<ServerState, StateError> {
         self.info(addr)
             .await
             .map(|info| ServerState::of(&info))
-            .map_err(|error| unanswered(addr, &error))
+            .map_err(|cause| StateError { addr: addr.to_owned(), cause })
     }
 
     /// The state in the last answer of a server, if it had one.
@@ -261,14 +263,14 @@ impl Servers {
     }
 
     /// Fails if a server could not follow the address that the product has for a primary.
-    pub(crate) async fn check_port(&self, addr: &str) -> Result<(), String> {
+    pub(crate) async fn check_port(&self, addr: &str) -> Result<(), PortError> {
         let mismatch = || self.last().get(addr)?.state.as_ref()?.port_mismatch.clone();
         if mismatch().is_some() {
             // The port may just have been corrected.
             self.forget_settings(addr);
             self.state(addr).await?;
         }
-        mismatch().map_or(Ok(()), Err)
+        mismatch().map_or(Ok(()), |text| Err(PortError::Mismatch(text)))
     }
 
     /// The servers that do not answer a new connection of this dashboard, with the reason.
@@ -295,7 +297,7 @@ impl Servers {
     }
 
     /// Reads the role of a server.
-    pub(crate) async fn role(&self, addr: &str) -> Result<ServerRole, String> {
+    pub(crate) async fn role(&self, addr: &str) -> Result<ServerRole, StateError> {
         let state = self.state(addr).await?;
         Ok(ServerRole {
             primary: state.link.map(|link| link.primary),
@@ -331,7 +333,7 @@ impl Servers {
         addr: &str,
         replicas: usize,
         max_lag: Duration,
-    ) -> Result<(), String> {
+    ) -> Result<(), ClientError> {
         let changed = self.talk(addr, async |client| {
             for (name, value) in [
                 ("min-slaves-max-lag", max_lag.as_secs().max(1).to_string()),
@@ -341,7 +343,7 @@ impl Servers {
             }
             Ok(())
         });
-        within(ANSWER_TIMEOUT, changed).await.map_err(|error| error.to_string())
+        within(ANSWER_TIMEOUT, changed).await
     }
 
     /// The replication offsets of a primary and a replica. `None` if the replica is not connected to this
@@ -350,7 +352,7 @@ impl Servers {
         &self,
         primary: &str,
         replica: &str,
-    ) -> Result<Option<(u64, u64)>, String> {
+    ) -> Result<Option<(u64, u64)>, StateError> {
         // ORDER: the replica last, so that its offset is not older than that of the primary.
         let of_primary = self.state(primary).await?;
         let of_replica = self.state(replica).await?;
@@ -413,7 +415,7 @@ impl Servers {
             // The question causes an error in the statistics of the server, so a permission is only checked once.
             let is_permitted = known.is_some() && !settings.contains_key(ROLE_REFUSAL_FIELD);
             settings = settings::read_settings(client, addr, &info).await?;
-            if !is_permitted && let Err(refusal) = role::command(client).await? {
+            if !is_permitted && let Some(refusal) = role::refusal(client).await? {
                 settings.insert(ROLE_REFUSAL_FIELD.to_owned(), refusal);
             }
             let read =
@@ -489,19 +491,6 @@ fn clock_lead(info: &ServerInfo, asked_ms: u64) -> Option<String> {
     let server_ms = info.get("server_time_usec")?.parse::<u64>().ok()? / 1000;
     let [least, most] = [now_ms(), asked_ms].map(|own| i128::from(server_ms) - i128::from(own));
     Some(format!("[{least},{most}]"))
-}
-
-fn unanswered(addr: &str, error: &Unanswered) -> String {
-    match error {
-        Unanswered::Late => format!("{addr} does not answer"),
-        Unanswered::Error(error) if error.contains("NOAUTH") || error.contains("WRONGPASS") => {
-            format!(
-                "{addr}: {error}; its password must be `{}`",
-                config::setting_names().server_password
-            )
-        }
-        Unanswered::Error(error) => format!("{addr}: {error}"),
-    }
 }
 
 pub(crate) fn invalid_addr(error: &RoutingError) -> ClientError {

@@ -10,7 +10,8 @@ use futures_util::future::join_all;
 
 use super::Control;
 use super::guard::{self, Consent};
-use crate::error::{DashboardError, Result};
+use crate::clients::servers::StateError;
+use crate::error::Result;
 use crate::events::now;
 use crate::product::fitness::{Demands, Flaw, Role, Server, Severity, flaws, joined};
 use crate::product::{Refusal, ServerState};
@@ -27,14 +28,14 @@ impl Control {
     }
 
     /// The state of a server with its current settings, which an operator may just have corrected.
-    pub(crate) async fn examine(&self, addr: &str) -> Result<ServerState, String> {
+    pub(crate) async fn examine(&self, addr: &str) -> Result<ServerState, StateError> {
         self.servers.expire_settings(addr);
         self.servers.state(addr).await
     }
 
     /// Refuses a server that has a flaw of this severity, whatever its role.
     pub(crate) async fn refuse_flaw(&self, addr: &str, severity: Severity) -> Result<()> {
-        let state = self.examine(addr).await.map_err(DashboardError::Server)?;
+        let state = self.examine(addr).await?;
         let all = flaws(Server { addr, state: &state }, Role::Primary, self.demands(0));
         let found = all.into_iter().find(|flaw| flaw.severity == severity);
         found.map_or(Ok(()), |flaw| Err(Refusal::new(flaw.text).into()))
@@ -53,8 +54,8 @@ impl Control {
         })?;
         let old = self.primary(group).unwrap_or_default();
         let (of_old, of_new) = tokio::join!(self.examine(&old), self.examine(addr));
-        let primary = Server { addr: &old, state: &of_old.map_err(DashboardError::Server)? };
-        let successor = Server { addr, state: &of_new.map_err(DashboardError::Server)? };
+        let primary = Server { addr: &old, state: &of_old? };
+        let successor = Server { addr, state: &of_new? };
         let mut all = flaws(successor, Role::Replica(Some(primary)), self.demands(replicas));
         let losses = all.extract_if(.., |flaw| flaw.severity == Severity::Loss);
         guard::check(consent, joined(losses))?;

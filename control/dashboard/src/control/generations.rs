@@ -35,6 +35,7 @@ use tokio::time::timeout;
 use super::Control;
 use super::updates::LOCK;
 use crate::clients::observer::Observer;
+use crate::clients::proxies::ProxyError;
 use crate::clients::servers::Observed;
 use crate::clients::store::Document;
 use crate::error::{DashboardError, Result};
@@ -368,7 +369,7 @@ impl Control {
     }
 
     /// Sends the current generation to a proxy that has the current slots: not every change updates slots.
-    pub(crate) async fn stamp(&self, proxy: &Proxy) -> Result<(), String> {
+    pub(crate) async fn stamp(&self, proxy: &Proxy) -> Result<(), ProxyError> {
         let Ok(_turn) = self.filling(&proxy.token).try_lock_owned() else { return Ok(()) };
         if self.is_outdated(&proxy.token) {
             return Ok(());
@@ -377,7 +378,7 @@ impl Control {
     }
 
     /// Sends the servers of all groups to a proxy that has those of an earlier generation.
-    pub(crate) async fn send_groups(&self, proxy: &Proxy, stats: &Stats) -> Result<(), String> {
+    pub(crate) async fn send_groups(&self, proxy: &Proxy, stats: &Stats) -> Result<(), ProxyError> {
         let generation = self.proxies.announced().generation;
         if groups_generation_of(stats).is_none_or(|kept| kept == generation) {
             return Ok(());
@@ -391,7 +392,7 @@ impl Control {
     }
 
     /// Sends the in-sync sets to a proxy that may have missed a change, before it gets a lease (INVARIANT I-4).
-    pub(super) async fn send_sets(&self, proxy: &Proxy) -> Result<(), String> {
+    pub(super) async fn send_sets(&self, proxy: &Proxy) -> Result<(), ProxyError> {
         if self.proxies.durability.borrow().is_optional() {
             return Ok(());
         }

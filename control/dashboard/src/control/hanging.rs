@@ -18,7 +18,7 @@ use net::liveness::silent_servers;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Control;
-use crate::clients::proxies::{Patience, blocked, late};
+use crate::clients::proxies::{Patience, ProxyError, blocked};
 use crate::control::graces::Graces;
 use crate::product::Cause;
 
@@ -31,7 +31,7 @@ pub(super) async fn fill(
     proxy: &Proxy,
     slots: &[u16],
     patience: Patience,
-) -> Result<(), String> {
+) -> Result<(), ProxyError> {
     let client = &control.proxies;
     let failover = control.settings.failover;
     let forms = &control.read(|product| product.forms(slots, proxy));
@@ -64,7 +64,7 @@ pub(super) async fn fill(
         }
         client.fill(proxy, &others, &next_number, patience).await
     };
-    timeout_at(deadline, filled).await.unwrap_or_else(|_| Err(late(patience.limit)))
+    timeout_at(deadline, filled).await.unwrap_or(Err(ProxyError::Late(patience.limit)))
 }
 
 /// Returns when primaries of these slots have not answered for the time `after`, plus their grace.

@@ -9,9 +9,11 @@ use std::rc::Rc;
 
 use admin_api::moves::MoveOptions;
 use routing::BackendAddr;
+use thiserror::Error;
 use transfer::{KeyTransfer, SlotPrimaries, TransferContext, TransferObserver, TransferRequest};
 
 use super::Control;
+use crate::clients::servers::StateError;
 use crate::error::{DashboardError, Result};
 use crate::product::{Batch, Position, PrimaryState, Product, Refusal, is_promoting, slot_set};
 
@@ -29,6 +31,26 @@ struct Process {
     branch: Option<Position>,
 }
 
+/// Why the primary of a group is not known to have its data.
+#[derive(Debug, Error)]
+enum PrimaryError {
+    #[error("group {group} has no server")]
+    NoServer { group: u16 },
+    #[error("{error}, so it is unknown whether it has the data of group {group}")]
+    Silent { group: u16, error: StateError },
+    #[error(
+        "the primary {addr} may not have the data of group {group}: solve the problem of this \
+         group first"
+    )]
+    MayLackData { group: u16, addr: BackendAddr },
+}
+
+impl From<PrimaryError> for DashboardError {
+    fn from(error: PrimaryError) -> Self {
+        Self::Server(error.to_string())
+    }
+}
+
 impl Control {
     /// Asks the primaries of these groups, without group 0. Fails unless each is known to have the data of its group.
     pub(crate) async fn check_primaries(
@@ -37,18 +59,18 @@ impl Control {
     ) -> Result<CheckedPrimaries<'_>> {
         let mut by_group = BTreeMap::new();
         for group in groups.into_iter().filter(|group| *group != 0) {
-            by_group
-                .insert(group, self.check_primary(group).await.map_err(DashboardError::Server)?);
+            by_group.insert(group, self.check_primary(group).await?);
         }
         Ok(CheckedPrimaries { control: self, by_group })
     }
 
-    async fn check_primary(&self, group: u16) -> Result<Process, String> {
-        let addr =
-            self.primary_addr(group).ok_or_else(|| format!("group {group} has no server"))?;
-        let state = self.servers.state(addr.as_str()).await.map_err(|error| {
-            format!("{error}, so it is unknown whether it has the data of group {group}")
-        })?;
+    async fn check_primary(&self, group: u16) -> Result<Process, PrimaryError> {
+        let addr = self.primary_addr(group).ok_or(PrimaryError::NoServer { group })?;
+        let state = self
+            .servers
+            .state(addr.as_str())
+            .await
+            .map_err(|error| PrimaryError::Silent { group, error })?;
         let has_data = || {
             self.comparison(group).is_some_and(|compared| {
                 compared.primary == PrimaryState::Serving
@@ -61,10 +83,7 @@ impl Control {
             self.servers.refresh(self.servers_of(group).into_iter().skip(1).collect()).await;
         }
         if !has_data() {
-            return Err(format!(
-                "the primary {addr} may not have the data of group {group}: solve the problem \
-                 of this group first"
-            ));
+            return Err(PrimaryError::MayLackData { group, addr });
         }
         Ok(Process { addr, run_id: state.run_id, branch: state.branch })
     }
@@ -155,7 +174,7 @@ impl CheckedPrimaries<'_> {
             return Ok(());
         }
         for (group, before) in &self.by_group {
-            let now = self.control.check_primary(*group).await.map_err(DashboardError::Server)?;
+            let now = self.control.check_primary(*group).await?;
             // A primary forgets its branch when it gets a new backlog.
             if now.run_id != before.run_id || (now.branch.is_some() && now.branch != before.branch)
             {

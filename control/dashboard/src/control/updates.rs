@@ -14,14 +14,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator::CoordinatorError;
 use coordinator::codis3::Proxy;
 use futures_util::future::join_all;
 use slog::warn;
+use thiserror::Error;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::{Control, hanging};
-use crate::clients::proxies::Patience;
+use crate::clients::proxies::{Patience, ProxyError};
 use crate::error::{DashboardError, Result};
 use crate::product::ProductChange;
 
@@ -119,13 +121,13 @@ impl Control {
                 Some(filling.await)
             };
             let filled = match turn {
-                None => Err("no response to the last update".to_owned()),
+                None => Err(ProxyError::Busy),
                 Some(_) if self.leases.is_revoked(&proxy.token) => Ok(()),
                 Some(_) => tokio::select! {
                     biased;
                     filled = hanging::fill(self, &proxy, slots, patience) => filled,
                     true = self.leases.revoke_later(&proxy.token, patience, lease_limit) => {
-                        Err("no response".to_owned())
+                        Err(ProxyError::Revoked)
                     }
                 },
             };
@@ -135,7 +137,7 @@ impl Control {
             if turn.is_some() && self.leases.revoke(&proxy.token, lease_limit).await {
                 warn!(self.log, "a proxy that does not answer has no lease: it sends no requests \
                                  until its slots are updated";
-                    "proxy" => &proxy.admin_addr, "error" => error);
+                    "proxy" => &proxy.admin_addr, "error" => %error);
                 return None;
             }
             Some(format!("the proxy {} has not updated its slots: {error}", proxy.admin_addr))
@@ -150,27 +152,26 @@ impl Control {
     }
 
     /// Sends all slots to one proxy.
-    pub(crate) async fn fill_proxy(&self, proxy: &Proxy) -> Result<(), String> {
+    pub(crate) async fn fill_proxy(&self, proxy: &Proxy) -> Result<(), UpdateError> {
         let _turn = self.filling(&proxy.token).lock_owned().await;
-        self.check_current()?;
+        self.check_current().map_err(UpdateError::OutdatedStore)?;
         if self.read(|product| product.proxy(&proxy.token).is_none()) {
             // A removed proxy would never receive later updates.
-            return Err("it was removed from the product".to_owned());
+            return Err(UpdateError::Removed);
         }
         let forms = self.read(|product| product.all_forms(proxy));
         self.proxies.fill(proxy, &forms, || self.next_update(), FILL).await?;
         self.updates.outdated.borrow_mut().remove(&proxy.token);
         // INVARIANT F-7.
-        self.leases.allow(&proxy.token).await.map_err(|error| error.to_string())
+        Ok(self.leases.allow(&proxy.token).await?)
     }
 
     /// Sends a proxy the order whether it needs a lease. `is_new`: its process has not been started yet.
-    pub(crate) async fn enroll(&self, proxy: &Proxy, is_new: bool) -> Result<(), String> {
+    pub(crate) async fn enroll(&self, proxy: &Proxy, is_new: bool) -> Result<(), CoordinatorError> {
         let enrolled = self.leases.enroll(proxy, is_new, || self.next_update()).await;
-        enrolled.map_err(|error| {
+        enrolled.inspect_err(|_| {
             // After a failed write, it is unknown what is stored.
             self.resign();
-            error.to_string()
         })
     }
 
@@ -192,7 +193,7 @@ impl Control {
 
     /// Compares the slots of a proxy with those of the product, unless an update is in progress. Updates the
     /// proxy if they differ.
-    pub(crate) async fn compare_proxy(&self, proxy: &Proxy) -> Result<(), String> {
+    pub(crate) async fn compare_proxy(&self, proxy: &Proxy) -> Result<(), UpdateError> {
         let is_open = self.leases.is_open(&proxy.token);
         let differs = {
             let Ok(_turn) = self.filling(&proxy.token).try_lock_owned() else { return Ok(()) };
@@ -205,7 +206,7 @@ impl Control {
             let differs = !slots.iter().map(key).eq(expected.iter().map(key));
             if !differs && (is_open || self.leases.may_be_revoked(&proxy.token)) {
                 self.send_sets(proxy).await?;
-                self.leases.allow(&proxy.token).await.map_err(|error| error.to_string())?;
+                self.leases.allow(&proxy.token).await?;
             }
             differs || self.is_outdated(&proxy.token)
         };
@@ -220,6 +221,24 @@ impl Control {
             }
             self.fill_proxy(proxy).await?;
         }
-        if is_open { self.enroll(proxy, false).await } else { Ok(()) }
+        if is_open {
+            self.enroll(proxy, false).await?;
+        }
+        Ok(())
     }
+}
+
+/// Why a proxy was not brought up to date. The text does not name the proxy.
+#[derive(Debug, Error)]
+pub(crate) enum UpdateError {
+    /// [`Control::check_current`] has refused the update.
+    #[error(transparent)]
+    OutdatedStore(DashboardError),
+    #[error("it was removed from the product")]
+    Removed,
+    #[error(transparent)]
+    Proxy(#[from] ProxyError),
+    /// A change of the proxy's lease may not have been stored.
+    #[error(transparent)]
+    Lease(#[from] CoordinatorError),
 }

@@ -5,14 +5,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinator::codis3::Group;
+use thiserror::Error;
 use tokio::time::Instant;
 
 use crate::clients::servers::ServerInfo;
 use crate::control::losses::describe;
 use crate::events::now;
+use crate::product::failover::NoCandidate;
 use crate::product::{
     Candidate, Comparison, Lineage, Observation, Policy, Recents, ServerState, Situation, compare,
 };
+
+/// Why `keyway ha` does not replace a dead primary.
+#[derive(Debug, Error)]
+pub(super) enum NotReplaced {
+    #[error("the Sentinels of the product replace its primaries")]
+    HasSentinels,
+    #[error("the last failover of the group is too recent")]
+    TooSoon,
+    #[error("the group has no server")]
+    NoServer,
+    #[error(transparent)]
+    NoCandidate(#[from] NoCandidate),
+    #[error("--no-maintains is set: promote {replica}")]
+    Passive { replica: String },
+}
 
 /// What `keyway ha` remembers of each group in order to choose the replica that it promotes.
 #[derive(Default)]
@@ -43,9 +60,9 @@ impl Choice {
         group: &Group,
         info: &BTreeMap<String, ServerInfo>,
         silent_for: Duration,
-    ) -> Result<(Candidate, String), String> {
+    ) -> Result<(Candidate, String), NotReplaced> {
         let compared = self.compare(group, &states(info), Some(silent_for));
-        let Comparison { candidate, lineage, .. } = compared.ok_or("the group has no server")?;
+        let Comparison { candidate, lineage, .. } = compared.ok_or(NotReplaced::NoServer)?;
         let replica = candidate?;
         let recents = self.recents.borrow();
         let loss =

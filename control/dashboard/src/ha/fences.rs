@@ -18,10 +18,11 @@ use std::time::Duration;
 use coordinator::{Coordinator, CoordinatorError, Kind, Timeouts, connect};
 use net::Connector;
 use slog::{Logger, info, warn};
+use thiserror::Error;
 use tokio::net::lookup_host;
 use tokio::time::{sleep, timeout};
 
-use super::api::Api;
+use super::api::{Api, ChangeError};
 use super::{READ_PERIOD, RETRY_DELAY};
 use crate::clients::old_product::{ImportError, find};
 
@@ -31,16 +32,27 @@ const CHECK_PAUSE: Duration = Duration::from_millis(300);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Why the fences that block a promotion stay.
+#[derive(Debug, Error)]
+pub(super) enum FenceError {
+    #[error("the proxy {addr} may still run, so its fence stays")]
+    ProxyMayRun { addr: String },
+    #[error("the dashboard does not remove fences ({0}); Codis 1.9 needs --zookeeper")]
+    NotRemoved(ChangeError),
+}
+
 /// Removes the fences that have blocked a promotion. The API can only remove all of them.
-pub(super) async fn remove_all(api: &Api, fences: &[String], log: &Logger) -> Result<(), String> {
+pub(super) async fn remove_all(
+    api: &Api,
+    fences: &[String],
+    log: &Logger,
+) -> Result<(), FenceError> {
     for addr in fences {
         if !is_dead(api, addr).await {
-            return Err(format!("the proxy {addr} may still run, so its fence stays"));
+            return Err(FenceError::ProxyMayRun { addr: addr.clone() });
         }
     }
-    api.remove_fences().await.map_err(|error| {
-        format!("the dashboard does not remove fences ({error}); Codis 1.9 needs --zookeeper")
-    })?;
+    api.remove_fences().await.map_err(FenceError::NotRemoved)?;
     info!(log, "the fences of dead proxies were removed"; "proxies" => fences.join(" "));
     Ok(())
 }

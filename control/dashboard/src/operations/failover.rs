@@ -183,7 +183,7 @@ impl Failover {
             ))
         };
         let obstacle = || compared.obstacle.as_ref().map(ToString::to_string);
-        compared.candidate.clone().err().or_else(obstacle).or_else(failed)
+        compared.candidate.as_ref().err().map(ToString::to_string).or_else(obstacle).or_else(failed)
     }
 
     /// Adds a dead primary to the event log, once.

@@ -81,8 +81,10 @@ pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String> {
         let has_spare = compared
             .as_ref()
             .is_some_and(|one| one.current.iter().filter(|other| *other != addr).count() > 1);
-        let replica =
-            compared.map_or_else(|| Err("it was removed".to_owned()), |one| one.candidate);
+        let replica = match compared {
+            Some(one) => one.candidate.map_err(|reason| reason.to_string()),
+            None => Err("it was removed".to_owned()),
+        };
         let replica = replica.map_err(|reason| {
             Refusal::new(format!("{addr} is the primary of group {}: {reason}", group.id))
         })?;

@@ -90,9 +90,9 @@ async fn find_group(control: &Control, addr: &str) -> Result<(String, Vec<String
             }
             None => error,
         })?;
-        let role = control.servers.role(&current).await.map_err(DashboardError::Server)?;
+        let role = control.servers.role(&current).await?;
         if role.primary.is_some() || !role.replicas.is_empty() {
-            control.servers.check_port(&current).await.map_err(Refusal::new)?;
+            control.servers.check_port(&current).await?;
         }
         // INVARIANT W-4: a parked server counts as a primary, because it gets that role as soon as it is the
         // first server of a group.

@@ -236,7 +236,11 @@ pub(crate) async fn stored_readiness(
 /// rules.
 async fn reports(control: &Control) -> Result<Vec<ProxyReports>, Refusal> {
     let ask = async |proxy| {
-        let report = control.proxies.placement(&proxy).await.map_err(Refusal::new)?;
+        let report = control
+            .proxies
+            .placement(&proxy)
+            .await
+            .map_err(|error| Refusal::new(error.to_string()))?;
         Ok((report, control.proxies.readiness(&proxy).await.unwrap_or_default()))
     };
     try_join_all(control.all_proxies().into_iter().map(ask)).await
@@ -247,7 +251,8 @@ pub(crate) async fn check_proxy(control: &Control, proxy: &Proxy) -> Result<(), 
     if control.read(|product| product.placement().is_empty()) {
         return Ok(());
     }
-    let report = control.proxies.placement(proxy).await.map_err(Refusal::new)?;
+    let report =
+        control.proxies.placement(proxy).await.map_err(|error| Refusal::new(error.to_string()))?;
     if report.knows_joins || !control.read(|product| product.placement().has_joins()) {
         Ok(())
     } else {

@@ -8,12 +8,13 @@ use admin_api::problems::ProblemKind;
 use admin_api::product::FlawReport;
 use futures_util::future::join_all;
 
+use crate::clients::servers::StateError;
 use crate::control::Control;
 use crate::product::fitness::{Flaw, Role, Server, Severity, flaws};
 use crate::product::{Product, ServerState};
 
 /// The answer of each server, or why it has none.
-type States = BTreeMap<String, Result<ServerState, String>>;
+type States = BTreeMap<String, Result<ServerState, StateError>>;
 
 /// The flaws that the servers would have in these groups.
 pub(crate) async fn check(control: &Control, groups: &[Vec<String>]) -> Vec<FlawReport> {
@@ -71,7 +72,7 @@ async fn ask(control: &Control, addrs: BTreeSet<&str>) -> States {
 }
 
 /// The flaw of a server that does not answer. Only a server that answers can be added.
-fn silent(product: &Product, addr: &str, error: &str) -> FlawReport {
+fn silent(product: &Product, addr: &str, error: &StateError) -> FlawReport {
     let severity = if product.group_of_server(addr).is_some() {
         Severity::Unknown
     } else {

@@ -19,9 +19,10 @@ use std::time::Duration;
 
 use coordinator::codis3::PromotingState;
 use slog::{info, warn};
+use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::clients::servers::NewRole;
+use crate::clients::servers::{NewRole, RoleError, StateError};
 use crate::control::guard::Consent;
 use crate::control::{Control, histories, losses, strict};
 use crate::error::{DashboardError, Result};
@@ -115,7 +116,7 @@ pub(crate) async fn promote_planned(
     strict::check_successor(control, group, replica).await?;
     let servers = control.read(|product| product.existing_group(group).cloned())?.servers;
     for follower in servers.iter().filter(|one| one.addr != replica) {
-        control.servers.check_port(&follower.addr).await.map_err(Refusal::new)?;
+        control.servers.check_port(&follower.addr).await?;
     }
     promote(control, group, replica, Cause::Planned).await.map(drop)
 }
@@ -270,8 +271,7 @@ async fn begin(control: &Control, group: u16, replica: &str, cause: Cause) -> Re
     let old = control.primary(group).unwrap_or_default();
     let is_alive = cause == Cause::Planned;
     if is_alive {
-        let offsets =
-            control.servers.offsets(&old, replica).await.map_err(DashboardError::Server)?;
+        let offsets = control.servers.offsets(&old, replica).await?;
         if offsets.is_none() {
             let text = format!(
                 "{replica} does not replicate {old}, or its first synchronization has not \
@@ -280,7 +280,7 @@ async fn begin(control: &Control, group: u16, replica: &str, cause: Cause) -> Re
             return Err(Refusal::new(text).into());
         }
     }
-    let state = control.servers.state(replica).await.map_err(DashboardError::Server)?;
+    let state = control.servers.state(replica).await?;
     let heir = heir(control, group, replica, &state, cause)?;
     histories::update(control, group, |lineage| lineage.heir = Some(heir)).await?;
     losses::begin(control, group, (replica, &state), cause).await?;
@@ -340,7 +340,7 @@ async fn make_primary(control: &Control, group: u16, new: &str) -> Result<()> {
     };
     let is_done =
         control.servers.state(new).await.is_ok_and(|state| state.link.is_none() && is_heir(&state));
-    if is_done { Ok(()) } else { Err(DashboardError::Unfinished(error)) }
+    if is_done { Ok(()) } else { Err(error.into()) }
 }
 
 /// Waits until a replica has all writes of the primary. All proxies hold the requests for the group.
@@ -365,8 +365,7 @@ async fn catch_up(
     end_departures(control, group).await?;
     let deadline = Instant::now() + control.settings.promotion_timeout;
     loop {
-        let offsets =
-            control.servers.offsets(&old, replica).await.map_err(DashboardError::Server)?;
+        let offsets = control.servers.offsets(&old, replica).await?;
         match offsets {
             Some((primary, replica)) if replica >= primary => {
                 check_keys(control, group)?;
@@ -387,24 +386,40 @@ async fn catch_up(
     if is_alive && control.is_durable() {
         // What the replica lacks after that time was not written by a client.
         let ended = timeout(LAST_BYTES_TIMEOUT, end_stream(control, group, &old, replica)).await;
-        if let Err(error) = ended.unwrap_or_else(|_| Err("timed out".to_owned())) {
+        if let Err(error) = ended.unwrap_or(Err(StreamError::Late)) {
             warn!(
                 control.log,
                 "the stream of the old primary has not ended, so the replicas may need a snapshot";
                 "group" => group,
                 "primary" => &old,
-                "error" => error
+                "error" => %error
             );
         }
     }
     Ok(Promoted::Complete)
 }
 
+/// Why a replica may lack the end of the stream of the old primary.
+#[derive(Debug, Error)]
+enum StreamError {
+    #[error(transparent)]
+    NotParked(RoleError),
+    #[error(transparent)]
+    UnknownOffset(#[from] StateError),
+    #[error("timed out")]
+    Late,
+}
+
 /// Parks the old primary, and waits until the replica has the end of its stream.
 ///
 /// Otherwise that stream continues without clients, by PING or an expired key. The other members would then be ahead of the new
 /// primary, and need a snapshot. Meanwhile none of them could confirm a write.
-async fn end_stream(control: &Control, group: u16, old: &str, replica: &str) -> Result<(), String> {
+async fn end_stream(
+    control: &Control,
+    group: u16,
+    old: &str,
+    replica: &str,
+) -> Result<(), StreamError> {
     let accepted = control.histories.of(group).run_id;
     let is_accepted = |state: &ServerState| state.run_id == accepted && state.link.is_none();
     // The old primary may be parked after an error, too.
@@ -412,7 +427,7 @@ async fn end_stream(control: &Control, group: u16, old: &str, replica: &str) -> 
     while control.servers.offsets(old, replica).await?.is_some_and(|(end, reached)| reached < end) {
         sleep(OFFSET_PAUSE).await;
     }
-    parked.map(drop)
+    parked.map(drop).map_err(StreamError::NotParked)
 }
 
 /// Fails if the promoted replica lacks keys. Now that the offsets are equal, no write explains a difference.

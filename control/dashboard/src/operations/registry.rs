@@ -30,12 +30,13 @@ use coordinator::CoordinatorError;
 use coordinator::codis3::Proxy;
 use futures_util::future::join_all;
 use slog::{info, warn};
+use thiserror::Error;
 
 use self::backups::Backup;
 use self::joining::add_proxy;
 use crate::clients::observer::{Observations, Observer};
 use crate::control::guard::Consent;
-use crate::control::{Control, codis_proxies};
+use crate::control::{Control, UpdateError, codis_proxies};
 use crate::error::{DashboardError, Result};
 use crate::operations::sentinels;
 use crate::order::{Order, OrderResult};
@@ -117,13 +118,13 @@ impl ProxyRegistry {
             match bring_online(self, proxy).await {
                 Ok(()) => info!(control.log, "a proxy was started"; "proxy" => &proxy.admin_addr),
                 // During a hot restart, the old process still answers some requests.
-                Err(error) if error.ends_with("use of closed proxy") => {}
+                Err(error) if error.is_proxy_closed() => {}
                 Err(error) => {
                     warn!(
                         control.log,
                         "cannot start a proxy";
                         "proxy" => &proxy.admin_addr,
-                        "error" => error
+                        "error" => %error
                     );
                 }
             }
@@ -140,7 +141,7 @@ async fn refresh(
     proxy: &Proxy,
     stats: &Stats,
     must_compare: bool,
-) -> Result<(), String> {
+) -> Result<(), UpdateError> {
     let is_behind = control.is_behind(stats);
     // An old panel may only have the dashboard of the proxy's own machine, whose loss would then stop all failovers.
     let has_old_panel = control.leases.has_old_panel(&proxy.token);
@@ -150,7 +151,7 @@ async fn refresh(
     if is_behind {
         control.stamp(proxy).await?;
     }
-    control.send_groups(proxy, stats).await
+    Ok(control.send_groups(proxy, stats).await?)
 }
 
 /// The proxies that were refused, do not answer, have no lease, or have invalid files.
@@ -256,7 +257,7 @@ pub(crate) async fn execute(
         }
         Order::ReinitProxy { token } => {
             let proxy = known_proxy(control, &token)?;
-            bring_online(registry, &proxy).await.map_err(DashboardError::Unfinished)?;
+            bring_online(registry, &proxy).await?;
         }
         Order::DrainProxy { token } => drain_proxy(control, &token).await?,
         Order::RemoveProxy { token, is_forced } => {
@@ -278,24 +279,52 @@ pub(crate) async fn execute(
     Ok(OrderResult::Done)
 }
 
+/// Why a proxy was not brought online.
+#[derive(Debug, Error)]
+enum StartError {
+    #[error("the proxy {addr}: {error}")]
+    Update { addr: String, error: UpdateError },
+    /// The proxy does not suit the product, or no longer belongs to it.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// [`Control::check_current`] has refused the start.
+    #[error(transparent)]
+    OutdatedStore(DashboardError),
+}
+
+impl StartError {
+    /// Whether the process that has answered is stopping. A proxy says that only in the text of its
+    /// response, which any step may have received.
+    fn is_proxy_closed(&self) -> bool {
+        self.to_string().ends_with("use of closed proxy")
+    }
+}
+
+/// Even a refusal leaves the start unfinished, because earlier steps have had their effect.
+impl From<StartError> for DashboardError {
+    fn from(error: StartError) -> Self {
+        Self::Unfinished(error.to_string())
+    }
+}
+
 /// Sends all slots and the Sentinels to a proxy, and lets it accept clients.
-async fn bring_online(registry: &ProxyRegistry, proxy: &Proxy) -> Result<(), String> {
+async fn bring_online(registry: &ProxyRegistry, proxy: &Proxy) -> Result<(), StartError> {
     let control = &registry.control;
-    let failed = |error| format!("the proxy {}: {error}", proxy.admin_addr);
+    let failed = |error| StartError::Update { addr: proxy.admin_addr.clone(), error };
     // ORDER: with its slots, the proxy connects to the primaries.
-    self::expectations::send_first(control, proxy).await.map_err(failed)?;
+    self::expectations::send_first(control, proxy).await.map_err(|error| failed(error.into()))?;
     control.fill_proxy(proxy).await.map_err(failed)?;
     crate::operations::placement::check_proxy(control, proxy).await?;
     crate::operations::placement::records::introduce(control, proxy).await;
-    control.enroll(proxy, true).await.map_err(failed)?;
+    control.enroll(proxy, true).await.map_err(|error| failed(error.into()))?;
     codis_proxies::check_joining(control, proxy).await?;
     let turn = registry.departed.start_or_removal_lock(&proxy.token).lock_owned().await;
-    control.check_current()?;
+    control.check_current().map_err(StartError::OutdatedStore)?;
     known_proxy(control, &proxy.token)?;
-    control.proxies.start(proxy).await.map_err(failed)?;
+    control.proxies.start(proxy).await.map_err(|error| failed(error.into()))?;
     drop(turn);
     let sentinels = control.read(|product| product.sentinels().clone());
-    control.proxies.set_sentinels(proxy, &sentinels).await.map_err(failed)
+    control.proxies.set_sentinels(proxy, &sentinels).await.map_err(|error| failed(error.into()))
 }
 
 async fn drain_proxy(control: &Control, token: &str) -> Result<()> {
@@ -324,7 +353,7 @@ async fn remove_proxy(registry: &ProxyRegistry, token: &str, is_forced: bool) ->
             )));
         }
         warn!(control.log, "a proxy that does not answer was removed; it must not run any more";
-            "proxy" => &proxy.admin_addr, "error" => error);
+            "proxy" => &proxy.admin_addr, "error" => %error);
     }
     control.change(|_| Ok(vec![ProductChange::RemoveProxy(token.to_owned())])).await?;
     departures::forget(registry, &proxy).await?;

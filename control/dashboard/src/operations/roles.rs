@@ -289,7 +289,7 @@ impl Roles {
         };
         let is_repetition = matches!(role, NewRole::Replica(primary, _) if seen.follows(primary));
         let changed = control.servers.set_role(addr, role, is_expected).await;
-        let error = changed.clone().err();
+        let error = changed.as_ref().err().map(ToString::to_string);
         let unsaved = changed.ok().flatten();
         let at = if role == NewRole::Parked && error.is_none() {
             self.attempt(addr).and_then(|last| last.at)

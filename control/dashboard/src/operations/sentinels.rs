@@ -341,7 +341,7 @@ pub(crate) async fn remove(control: &Control, addr: &str, is_forced: bool) -> Re
             "a Sentinel that does not answer was removed; it must not start again with its old \
             configuration";
             "sentinel" => addr,
-            "error" => error
+            "error" => %error
         );
     }
     let removed = |product: &Product| {

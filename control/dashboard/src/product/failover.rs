@@ -41,6 +41,7 @@ use coordinator::codis3::{GroupServer, SyncState};
 
 pub(crate) use self::comparison::{Comparison, PrimaryState, ReplicaState, RoleStep};
 pub use self::decide::choice::Candidate;
+pub(crate) use self::decide::choice::NoCandidate;
 pub(crate) use self::heir::Succession;
 pub use self::lineage::RestartLoss;
 pub(crate) use self::lineage::{Heir, Lineage, Standing, is_clearly_more};

@@ -243,7 +243,7 @@ impl Leases {
                     self.bind(token, |_| None).await?;
                 }
                 self.informed.borrow_mut().remove(token);
-                self.missing.borrow_mut().insert(token.clone(), error);
+                self.missing.borrow_mut().insert(token.clone(), error.to_string());
             }
         }
         Ok(())

@@ -12,7 +12,7 @@ use resp::value::Value;
 use tokio::time::Instant;
 
 use super::settings::setting;
-use super::{ANSWER_TIMEOUT, REPLY_BYTES_MAX, Servers};
+use super::{ANSWER_TIMEOUT, REPLY_BYTES_MAX, RoleError, Servers};
 use crate::product::failover::Permit;
 use crate::product::profile::{Disk, IGNORES_DISK};
 use crate::product::{PARKED, ServerState};
@@ -44,7 +44,7 @@ impl Servers {
         addr: &str,
         role: NewRole<'_>,
         is_expected: impl Fn(&ServerState) -> bool,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, RoleError> {
         debug_assert!(!matches!(role, NewRole::Replica(_, permit) if permit.addr() != addr), "W-3");
         let changing = self.contact(addr, |contact| Arc::clone(&contact.changing));
         let _changing = changing.lock().await;
@@ -53,7 +53,7 @@ impl Servers {
             let info = self.read_info(addr, &mut client).await?;
             let before = ServerState::of(&info);
             if !is_expected(&before) {
-                return Ok(Err(format!("{addr} has changed in the meantime")));
+                return Ok(Err(RoleError::Changed { addr: addr.to_owned() }));
             }
             // INVARIANT D-18. The CONFIG REWRITE of a role change must not save the delay 0 of a backup.
             self.restore_delay(addr, &mut client).await?;
@@ -64,7 +64,9 @@ impl Servers {
             let has_config_file = info.get("config_file").is_some_and(|file| !file.is_empty());
             Ok(Ok(if has_config_file { unsaved } else { None }))
         };
-        within(ANSWER_TIMEOUT, changed).await.map_err(|error| format!("{addr}: {error}"))?
+        within(ANSWER_TIMEOUT, changed)
+            .await
+            .map_err(|error| RoleError::Failed { addr: addr.to_owned(), error })?
     }
 
     /// Closes the connections of a primary's replicas. They connect again, and `repl-diskless-sync-delay` begins again.
@@ -141,18 +143,18 @@ async fn request_role(
     Ok(answer.as_error().map(str::to_owned))
 }
 
-/// Whether a server permits changes of its role; the inner error is its refusal. The request names no valid port, so it
-/// changes nothing.
-pub(super) async fn command(client: &mut RedisClient) -> Result<Result<(), String>, ClientError> {
+/// The reply with which a server refuses changes of its role, or `None` if it permits them. The
+/// request names no valid port, so it changes nothing.
+pub(super) async fn refusal(client: &mut RedisClient) -> Result<Option<String>, ClientError> {
     let mut refusal = String::new();
     for name in COMMANDS {
         let answer = client.request(&[name.as_bytes(), b"keyway", b"-"]).await?;
         let Some(error) = answer.as_error().filter(|error| is_unavailable(error)) else {
-            return Ok(Ok(()));
+            return Ok(None);
         };
         error.split(", with args").next().unwrap_or(error).clone_into(&mut refusal);
     }
-    Ok(Err(refusal))
+    Ok(Some(refusal))
 }
 
 /// Whether an error says that a command is renamed or forbidden.

@@ -36,7 +36,7 @@ impl Failover {
         let by_circumstances = self.circumstances(compared.lineage.group, None).obstacle_if_dead();
         match (by_circumstances.or_else(|| compared.obstacle.clone()), &compared.candidate) {
             (Some(obstacle), _) => Some(obstacle.to_string()),
-            (None, Err(reason)) => Some(reason.clone()),
+            (None, Err(reason)) => Some(reason.to_string()),
             (None, Ok(_)) => None,
         }
     }

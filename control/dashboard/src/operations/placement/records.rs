@@ -131,8 +131,13 @@ impl Records {
         let mut known = self.known.lock().await;
         let mut count = 0;
         for proxy in control.all_proxies() {
-            count =
-                count.max(control.proxies.dismiss(&proxy, dismissal).await.map_err(Refusal::new)?);
+            count = count.max(
+                control
+                    .proxies
+                    .dismiss(&proxy, dismissal)
+                    .await
+                    .map_err(|error| Refusal::new(error.to_string()))?,
+            );
         }
         let mut usage = stored(control).await?;
         count = count.max(usage.dismiss(dismissal));

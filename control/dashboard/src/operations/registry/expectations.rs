@@ -14,6 +14,7 @@ use admin_api::primaries::PrimariesForm;
 use coordinator::codis3::Proxy;
 use tokio::time::{Instant, timeout_at};
 
+use crate::clients::proxies::ProxyError;
 use crate::control::Control;
 use crate::control::histories::expected_primaries;
 use crate::operations::failover::Failover;
@@ -65,7 +66,7 @@ pub(crate) async fn run(control: Rc<Control>, failover: Rc<Failover>) {
 }
 
 /// Sends the expectation to a proxy that is about to start.
-pub(crate) async fn send_first(control: &Control, proxy: &Proxy) -> Result<(), String> {
+pub(crate) async fn send_first(control: &Control, proxy: &Proxy) -> Result<(), ProxyError> {
     let expected = expected_primaries(control);
     if expected.is_empty() {
         return Ok(());

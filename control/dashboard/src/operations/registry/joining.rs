@@ -75,7 +75,11 @@ pub(super) async fn add_proxy(
 ) -> Result<()> {
     let control = &registry.control;
     config::check_connectable(addr).map_err(|error| Refusal::new(error.to_string()))?;
-    let proxy = control.proxies.find(addr).await.map_err(DashboardError::Proxies)?;
+    let proxy = control
+        .proxies
+        .find(addr)
+        .await
+        .map_err(|error| DashboardError::Proxies(error.to_string()))?;
     let stats = control.proxies.stats(&proxy).await;
     let stats =
         stats.map_err(|error| DashboardError::Proxies(format!("the proxy at {addr}: {error}")))?;
@@ -104,7 +108,10 @@ pub(super) async fn add_proxy(
                 .is_some_and(|known| known.start_time == proxy.start_time && known.pid == proxy.pid)
         });
     if is_serving && !is_new {
-        return control.compare_proxy(&proxy).await.map_err(DashboardError::Proxies);
+        return control
+            .compare_proxy(&proxy)
+            .await
+            .map_err(|error| DashboardError::Proxies(error.to_string()));
     }
     let registered = control.change(|product| {
         if is_new && product.proxy(&proxy.token).is_some() {
@@ -123,7 +130,7 @@ pub(super) async fn add_proxy(
     registered.await?;
     registry.refused.0.borrow_mut().remove(&proxy.admin_addr);
     departures::forget(registry, &proxy).await?;
-    bring_online(registry, &proxy).await.map_err(DashboardError::Unfinished)?;
+    bring_online(registry, &proxy).await?;
     if let Some((groups, _)) = brought {
         let action = format!("take over the slots of the proxy {addr}, groups: {}", groups.len());
         control.report(action).await;

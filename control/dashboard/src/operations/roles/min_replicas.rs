@@ -45,7 +45,7 @@ pub(crate) async fn run(control: Rc<Control>) {
                     control.log,
                     "cannot set min-replicas-to-write";
                     "server" => addr,
-                    "error" => error
+                    "error" => %error
                 );
             }
         }

@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 use crate::clients::servers::NewRole;
 use crate::control::guard::{self, Consent};
 use crate::control::{Control, histories};
-use crate::error::{DashboardError, Result};
+use crate::error::Result;
 use crate::operations::promotions::{self, Promoted};
 use crate::order::OrderResult;
 use crate::product::{
@@ -67,9 +67,9 @@ pub(crate) async fn check_replica(
         product.existing_group(group).map(|_| product.primary(group).map(str::to_owned))
     })?;
     let Some(primary) = primary else { return Ok(()) };
-    let state = control.servers.state(addr).await.map_err(DashboardError::Server)?;
+    let state = control.servers.state(addr).await?;
     if !state.is_linked() {
-        control.servers.check_port(addr).await.map_err(Refusal::new)?;
+        control.servers.check_port(addr).await?;
     }
     if control
         .servers
@@ -118,7 +118,7 @@ pub(crate) async fn release(control: &Control, addr: &str) -> Result<()> {
 /// Makes a connected replica load a snapshot. With a replication id of its own, it cannot continue without one.
 pub(super) async fn refill(control: &Control, addr: &str) -> Result<()> {
     let detached = control.servers.set_role(addr, NewRole::Primary, ServerState::is_linked);
-    detached.await.map_err(DashboardError::Unfinished)?;
+    detached.await?;
     release(control, addr).await
 }
 
@@ -182,7 +182,7 @@ pub(crate) async fn synchronize(control: &Control, addr: &str, consent: Consent)
 async fn keep_primary(control: &Control, look: &Look, consent: Consent) -> Result<()> {
     let id = look.id;
     let addr = &look.primary;
-    let state = control.servers.state(addr).await.map_err(DashboardError::Server)?;
+    let state = control.servers.state(addr).await?;
     if look.compared.primary == PrimaryState::Lost {
         let others: Vec<&String> = look
             .compared
@@ -212,11 +212,7 @@ async fn keep_primary(control: &Control, look: &Look, consent: Consent) -> Resul
     }
     if state.link.is_some() {
         let is_same = |now: &ServerState| now.run_id == state.run_id;
-        control
-            .servers
-            .set_role(addr, NewRole::Primary, is_same)
-            .await
-            .map_err(DashboardError::Unfinished)?;
+        control.servers.set_role(addr, NewRole::Primary, is_same).await?;
     }
     histories::update(control, id, |_| {}).await
 }
@@ -260,7 +256,7 @@ pub(crate) async fn promote(
             OrderResult::Done
         });
     }
-    let state = control.servers.state(addr).await.map_err(DashboardError::Server)?;
+    let state = control.servers.state(addr).await?;
     let mut risks = risks(control, &look, addr, &state);
     let is_member =
         control.read(|product| product.durability().has_member(group, addr, &state.run_id));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator::codis3::SyncState;
 
-use super::decide::choice::Candidate;
+use super::decide::choice::{Candidate, NoCandidate};
 use super::lineage::{Coverage, Lineage};
 use super::obstacle::Obstacle;
 use super::order::{Permit, Proof};
@@ -104,7 +104,7 @@ pub(crate) struct Comparison {
     /// The server that has most of the keys which the serving primary has lost.
     pub(crate) rescuer: Option<String>,
     /// The replica that takes over, or why none does.
-    pub(crate) candidate: Result<Candidate, String>,
+    pub(crate) candidate: Result<Candidate, NoCandidate>,
     /// The candidate has restarted, and was chosen for its file or snapshot.
     pub(crate) has_candidate_restarted: bool,
     /// The replicas whose promotion hides no acknowledged write that another server is known to have (INVARIANT W-3).

@@ -185,7 +185,7 @@ impl World {
     }
 
     fn chosen(&mut self) -> Result<String, String> {
-        self.look().candidate.map(|candidate| candidate.addr)
+        self.look().candidate.map(|candidate| candidate.addr).map_err(|reason| reason.to_string())
     }
 }
 

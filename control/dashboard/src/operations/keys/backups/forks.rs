@@ -118,7 +118,7 @@ impl Backups {
         let addrs = Vec::from_iter(layout.groups.iter().map(|group| group.primary.as_str()));
         servers.restore_delays().await;
         let states = try_join_all(addrs.iter().map(|addr| control.examine(addr))).await;
-        let states = Vec::from_iter(addrs.into_iter().zip(states.map_err(DashboardError::Server)?));
+        let states = Vec::from_iter(addrs.into_iter().zip(states?));
         let has_sentinels = control.demands(0).sentinels > 0;
         if let Some(answer) =
             states.iter().find_map(|(addr, state)| obstacle(addr, state, has_sentinels))

@@ -13,6 +13,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use coordinator::codis3::GroupServer;
+use thiserror::Error;
 
 use crate::product::failover::judge::coverages::Ineligible;
 use crate::product::failover::lineage::Standing;
@@ -36,6 +37,21 @@ pub struct Candidate {
     pub offset: u64,
 }
 
+/// Why no replica takes over from a primary.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub(crate) enum NoCandidate {
+    #[error("the group has no replica")]
+    NoReplica,
+    #[error("{addr} has not been asked yet")]
+    Unasked { addr: String },
+    /// The primary is alive (INVARIANT F-2).
+    #[error("it still sends data to its replica {addr}")]
+    PrimaryFeeds { addr: String },
+    /// Each reason begins with the address of its replica.
+    #[error("no replica can take over by itself: {}", reasons.join(", "))]
+    AllIneligible { reasons: Vec<String> },
+}
+
 /// How good a successor a replica is. The lowest rank wins, and an earlier field outweighs all
 /// later ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,9 +72,9 @@ struct Rank {
 
 impl Comparing<'_> {
     /// The best replica, or the reason why none can take over.
-    pub(crate) fn choose(&self, primary: &PrimaryState) -> Result<Candidate, String> {
+    pub(crate) fn choose(&self, primary: &PrimaryState) -> Result<Candidate, NoCandidate> {
         if self.others.is_empty() {
-            return Err("the group has no replica".to_owned());
+            return Err(NoCandidate::NoReplica);
         }
         let datacenter = self.situation.group.servers.first().map(|first| &first.datacenter);
         let mut possible = Vec::new();
@@ -68,7 +84,7 @@ impl Comparing<'_> {
             let state = match (self.situation.observation)(addr) {
                 // A new leader must not promote the replica that answers first: a slower one may
                 // have more writes.
-                Observation::Unasked => return Err(format!("{addr} has not been asked yet")),
+                Observation::Unasked => return Err(NoCandidate::Unasked { addr: addr.clone() }),
                 Observation::Silent(_) => {
                     reasons.push(format!("{addr} does not answer"));
                     continue;
@@ -78,7 +94,7 @@ impl Comparing<'_> {
             // INVARIANT F-2. A primary that feeds a replica is alive, and may have clients.
             // Replacing it would give the group two primaries.
             if *primary != PrimaryState::Lost && self.has_contact(addr, state) {
-                return Err(format!("it still sends data to its replica {addr}"));
+                return Err(NoCandidate::PrimaryFeeds { addr: addr.clone() });
             }
             match self.check_eligible(replica, state) {
                 Ok(offset) => {
@@ -97,7 +113,7 @@ impl Comparing<'_> {
             }
         }
         let Some((rank, addr)) = possible.into_iter().min_by_key(|(rank, _)| *rank) else {
-            return Err(format!("no replica can take over by itself: {}", reasons.join(", ")));
+            return Err(NoCandidate::AllIneligible { reasons });
         };
         let Reverse(offset) = rank.offset;
         Ok(Candidate { addr: addr.clone(), offset })

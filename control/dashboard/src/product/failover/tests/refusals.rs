@@ -46,7 +46,15 @@ fn a_marked_replica_ranks_last_and_never_takes_over_with_durable_writes() {
     assert_eq!(world.die().look().candidate.unwrap().addr, S);
     world.states.remove(S);
     assert_eq!(world.look().candidate.unwrap().addr, R);
-    assert!(world.make_durable().look().candidate.unwrap_err().contains("has refused commands"));
+    assert!(
+        world
+            .make_durable()
+            .look()
+            .candidate
+            .unwrap_err()
+            .to_string()
+            .contains("has refused commands")
+    );
 }
 
 #[test]
@@ -96,7 +104,7 @@ fn a_module_error_that_a_dead_primary_cannot_explain_prevents_a_durable_takeover
     let failed = "cmdstat_m.add:calls=9,failed_calls=1";
     let with_error = replica("r1", "a", 600, &format!("{} {failed}", refused(1)));
     let candidate = world.set(R, with_error.clone()).die().look().candidate;
-    assert!(candidate.unwrap_err().contains("has refused commands"));
+    assert!(candidate.unwrap_err().to_string().contains("has refused commands"));
     world.set(R, with_error).set(P, primary("p1", "a", 600, failed));
     assert_eq!(world.verdict(R), ReplicaState::Following);
 }
