@@ -3,8 +3,10 @@
 
 pub(crate) mod blocked_clients;
 pub mod handed_client;
-mod memory;
+pub(crate) mod memory_rank;
 pub(crate) mod monitors;
 pub(crate) mod record;
 pub(crate) mod replicas;
+pub(crate) mod topic;
+pub(crate) mod topic_totals;
 pub mod window;

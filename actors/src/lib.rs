@@ -13,13 +13,28 @@
 //! through [`listener`] (its connection), [`session`], [`router`], [`backend_conn`] and [`session`]
 //! again. [`supervisor`] starts the actors of a worker, updates its clock and enforces client limits.
 //!
-//! | layer            | modules                                                                                      |
-//! |------------------|----------------------------------------------------------------------------------------------|
-//! | clients          | [`listener`], [`supervisor`], [`session`]                                                    |
-//! | what they use    | [`auth`], [`queries`] to all workers, `replication`, `subscribers`, requests to [`servers`]  |
-//! | routing          | [`topology`], [`router`], [`migrator`], [`backend_conn`]                                     |
-//! | shared state     | [`worker`], which holds [`client`], [`server_state`], [`users`], [`redirects`] and the others |
-//! | basics           | [`message`], `io`, and the counters of [`stats`]                                             |
+//! The table lists every module once, from the top to the bottom. A module may use those that follow
+//! it: later in its row, or in a later row.
+//!
+//! | layer         | modules                                                             |
+//! |---------------|---------------------------------------------------------------------|
+//! | simulation    | `sim`                                                               |
+//! | clients       | [`listener`], [`supervisor`], [`session`]                           |
+//! | what they use | [`queries`], [`auth`], `replication`, `subscribers`, [`servers`]    |
+//! | routing       | [`topology`], [`router`], [`migrator`], [`backend_conn`]            |
+//! | shared state  | [`worker`]                                                          |
+//! | its parts     | [`client`], [`redirects`], [`server_state`], `tracking`, `scripts`  |
+//! | smaller parts | [`audit`], [`users`], [`hot_keys`], `value_codec`                   |
+//! | basics        | [`message`], `io`, [`stats`], `defect`                              |
+//!
+//! These uses point upwards nevertheless:
+//!
+//! * `session` uses `supervisor`: a session tells its supervisor that it has ended or is idle.
+//! * `queries` uses `supervisor`: sessions ask the supervisors of all workers.
+//! * `router` uses `servers`: a redirected request needs further requests, which the router routes.
+//! * `client` uses `auth`: the record of a client holds its login, which refers to the record.
+//! * `backend_conn` uses `sim`: the simulation has switches for the gates.
+//! * `worker` uses `backend_conn`: a worker holds the gates.
 //!
 //! Bounds: a session accepts requests only while its window has room (`client::window`), so the sum of all
 //! windows bounds the number of messages, and the mailboxes need no limit of their own. Every wait has a

@@ -10,6 +10,8 @@ pub(crate) mod idle_conns;
 pub mod in_sync;
 pub mod primary_losses;
 pub mod probes;
+pub(crate) mod processes;
+pub(crate) mod script_observers;
 pub(crate) mod slot_owners;
 pub(crate) mod turns;
 pub(crate) mod unit_support;

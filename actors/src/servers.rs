@@ -22,7 +22,7 @@ mod answers;
 mod apart;
 mod conversation;
 mod dedicated;
-pub(crate) mod processes;
+mod processes;
 mod replicas;
 pub(crate) mod script_monitor;
 pub(crate) mod script_observer;

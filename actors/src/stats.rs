@@ -5,7 +5,6 @@ pub mod counter;
 pub mod error_code;
 pub mod latency;
 pub(crate) mod log_limit;
-pub mod queue_errors;
 pub mod readiness;
 pub mod refusals;
 pub mod reject_reason;

@@ -15,8 +15,8 @@
 //! subscribes there ([`Subscribers::expect`]).
 //!
 //! A client receives messages as soon as all reachable servers have confirmed its subscription. If the client
-//! may have missed a message, it is closed (`gap`). [`totals`] counts the subscriptions of all workers, for
-//! PUBLISH and PUBSUB.
+//! may have missed a message, it is closed (`gap`). `client::topic_totals` counts the subscriptions of all
+//! workers, for PUBLISH and PUBSUB.
 //!
 //! Bounds: one connection per server, and for a moment a second one. Each session limits its topics, and the bytes that its client has
 //! not read yet.
@@ -30,8 +30,6 @@ mod overlap;
 mod received;
 mod server_conn;
 mod succession;
-pub(crate) mod topic;
-pub(crate) mod totals;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
@@ -43,12 +41,12 @@ use routing::BackendAddr;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::client::topic::Topic;
 use crate::message::reply::{Reply, ReplyTo};
 use crate::stats::slow_log::BackendId;
 use crate::worker::Worker;
 use server_conn::{Change, Confirmation, Link, ServerConn};
 use succession::Succession;
-use topic::Topic;
 
 /// How long a client waits until the servers confirm its subscription. Servers that have not confirmed it
 /// then get it as soon as they are reachable.

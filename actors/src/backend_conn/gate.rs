@@ -34,8 +34,8 @@ use tokio::time::Instant;
 use self::confirmer::Confirmer;
 use self::pace::Pace;
 use self::pool::Pool;
+use crate::client::memory_rank::Holder;
 use crate::message::client_error::RequestFailure;
-use crate::worker::memory_rank::Holder;
 use crate::worker::{BufferGauge, Worker};
 
 /// A gate is full when its waiters count this many bytes (I-7).

@@ -15,6 +15,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
+use crate::server_state::primary_losses::HandedWrites;
+
 /// The proxy that receives the clients.
 #[derive(Clone, Debug)]
 pub struct ClientReceiver {
@@ -121,15 +123,4 @@ pub(crate) enum HandedReplies {
     None,
     /// All replies except the one to the next request.
     SkipNext,
-}
-
-/// What WAIT has to know about the earlier writes of the client.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum HandedWrites {
-    Confirmed,
-    /// Some writes may be unconfirmed. Also used for an older version, which does not send this field.
-    #[default]
-    Unconfirmed,
-    /// A primary has failed since an unconfirmed write.
-    MayBeLost,
 }

@@ -15,11 +15,11 @@ use config::Config;
 
 use crate::audit::AuditEntry;
 use crate::auth::login::Login;
+use crate::client::memory_rank::MemoryRank;
 use crate::message::client_error::CloseReason;
 use crate::message::conn_mode::TrackingId;
 use crate::server_state::primary_losses::PrimaryLosses;
 use crate::stats::client_load::Labelled;
-use crate::worker::memory_rank::MemoryRank;
 
 /// A client that has sent nothing for this long is idle. A new session costs less than one request per second.
 const IDLE_MS: u64 = 10_000;

@@ -4,7 +4,20 @@
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::client::handed_client::HandedWrites;
+use serde::{Deserialize, Serialize};
+
+/// What WAIT has to know about the earlier writes of a client that is handed over.
+///
+/// Part of a released format: see `client/handed_client.rs`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum HandedWrites {
+    Confirmed,
+    /// Some writes may be unconfirmed. Also used for an older version, which does not send this field.
+    #[default]
+    Unconfirmed,
+    /// A primary has failed since an unconfirmed write.
+    MayBeLost,
+}
 
 /// Counts the signs that a primary has failed, so that WAIT does not confirm writes that may be lost.
 #[derive(Debug, Default)]

@@ -6,8 +6,6 @@
 //!
 //! Bounds: one request per worker, host name and [`PERIOD`], while a command has waited for that long.
 
-use std::cell::RefCell;
-use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -17,21 +15,11 @@ use routing::BackendAddr;
 use tokio::time::{Instant, sleep};
 
 use super::Servers;
+use crate::server_state::processes::Reached;
 
 pub(super) const INFO_SERVER: &[u8] = b"*2\r\n$4\r\nINFO\r\n$6\r\nserver\r\n";
 
 const PERIOD: Duration = Duration::from_secs(2);
-
-/// What the shared connections of a worker reach.
-#[derive(Default)]
-pub(crate) struct Processes(RefCell<HashMap<BackendAddr, Reached>>);
-
-#[derive(Default)]
-struct Reached {
-    is_asking: bool,
-    /// The last answer, and when it was asked for.
-    last: Option<(Instant, Option<Box<str>>)>,
-}
 
 /// Whether an address has a host name. Other addresses need no check: if an IP address moves to
 /// another machine, TCP keepalive ends its connections.

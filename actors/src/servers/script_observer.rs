@@ -8,7 +8,6 @@
 //! [`LINGER`], or for [`WAIT_MAX`] if that call does not arrive. A call is delayed by [`DELAY_MAX`] at most.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -22,6 +21,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::scripts::ScriptDigest;
+use crate::server_state::script_observers::WatchRequests;
 use crate::server_state::slot_owners::Layout;
 use crate::worker::Worker;
 
@@ -43,18 +43,6 @@ const LINES_MAX: usize = 200_000;
 const AWAITED_MAX: usize = 256;
 
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
-
-/// The servers that a worker watches, or has recently failed to watch.
-#[derive(Default)]
-pub(crate) struct ScriptObservers(RefCell<HashMap<BackendAddr, Rc<WatchRequests>>>);
-
-struct WatchRequests {
-    /// MONITOR runs, or has failed.
-    has_begun: watch::Sender<bool>,
-    /// The calls that the observer waits for, each with its first key.
-    awaited: RefCell<Vec<(ScriptName, Vec<u8>)>>,
-    last: Cell<Instant>,
-}
 
 /// Requests that a call of a script is observed. If a future is returned, the call must not be sent before
 /// the future is ready.

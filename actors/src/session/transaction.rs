@@ -22,9 +22,9 @@ use routing::placement::KeySlots;
 
 use crate::auth::grants::ScriptUser;
 use crate::auth::secret_parameters::sets_password;
+use crate::client::topic::Topic;
 use crate::servers::RequestKeys;
 use crate::stats::readiness::Reason;
-use crate::subscribers::topic::Topic;
 use crate::worker::Worker;
 use places::{
     changes_connection, database, is_config, is_found_later, is_immediate, is_sleep,

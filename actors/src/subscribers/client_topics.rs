@@ -13,8 +13,8 @@ use std::rc::Rc;
 use command::TopicKind;
 
 use super::Subscribers;
-use super::topic::Topic;
 use crate::client::record::{ClientRecord, TopicCounts};
+use crate::client::topic::Topic;
 use crate::message::reply::ReplyTo;
 
 /// The most topics of one client.

@@ -16,8 +16,8 @@ use command::TopicKind;
 use routing::KeySpace;
 
 use super::server_conn::{Change, ServerConn};
-use super::topic::Topic;
 use super::{State, Subscribers};
+use crate::client::topic::Topic;
 use crate::stats::slow_log::BackendId;
 
 /// The channels of keyspace notifications begin with these bytes. The notifications about the fields of

@@ -18,8 +18,8 @@ use net::ClientError;
 use routing::BackendAddr;
 use tokio::time::Instant;
 
-use super::topic::Topic;
 use super::{Subscribers, Subscription};
+use crate::client::topic::Topic;
 use crate::message::reply::Reply;
 use crate::stats::slow_log::BackendId;
 

@@ -5,7 +5,7 @@
 
 use command::TopicKind;
 
-use super::topic::Topic;
+use crate::client::topic::Topic;
 use crate::worker::{Worker, random_hex};
 
 /// The beginning of the channels of markers. Older proxies also recognize markers by this prefix, to remove

@@ -20,8 +20,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::server_conn::{Change, Link, open};
 use super::succession::{Side, Succession};
-use super::topic::Topic;
 use super::{Subscribers, UNUSED_TIME, marker};
+use crate::client::topic::Topic;
 use crate::worker::Worker;
 
 /// How long an old primary may take to follow its successor. It may never do that.

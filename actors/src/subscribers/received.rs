@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use command::TopicKind;
 
-use super::topic::Topic;
+use crate::client::topic::Topic;
 
 /// A published message.
 #[derive(Debug, PartialEq, Eq)]

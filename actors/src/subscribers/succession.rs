@@ -20,7 +20,7 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 
-use super::topic::Topic;
+use crate::client::topic::Topic;
 use crate::stats::slow_log::BackendId;
 
 /// The most different messages that only one side has sent.

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
-use super::memory_rank::{Holder, MemoryRank};
+use crate::client::memory_rank::{Holder, MemoryRank};
 use crate::io::Mappings;
 
 /// The bytes that all clients together occupy in the proxy: requests and waiting replies. The limit

@@ -1,6 +1,7 @@
 use net::Credentials;
 
 use super::*;
+use crate::client::memory_rank;
 
 #[test]
 fn a_client_counts_until_its_slot_is_dropped() {

@@ -6,9 +6,9 @@ use command::TopicKind;
 use resp::encode;
 
 use super::{Call, OnDisconnect};
+use crate::client::topic::Topic;
 use crate::session::reply_writer::ReplyWriter;
 use crate::subscribers::client_topics::{ClientTopics, TOPICS_MAX};
-use crate::subscribers::topic::Topic;
 
 /// Replies when the servers have confirmed the subscriptions, with one message per topic.
 pub(super) fn subscribe(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>, kind: TopicKind) {

@@ -26,6 +26,7 @@ use super::dedicated::{move_keys, open, reserve, reserve_each};
 use super::{Call, OnDisconnect};
 use crate::auth::script_user::LoginFailure;
 use crate::backend_conn::discarded;
+use crate::client::topic::Topic;
 use crate::message::client_error::{RequestFailure, text};
 use crate::message::unit::{EXEC, MULTI};
 use crate::servers::{DedicatedConn, REDIRECTED_TRIES_MAX, Recall, Servers, failed};
@@ -34,7 +35,6 @@ use crate::session::reply_writer::ReplyWriter;
 use crate::session::transaction::busy::refusal_of_slot;
 use crate::session::transaction::executor::Executor;
 use crate::session::transaction::{LocalStep, Queue, Watched};
-use crate::subscribers::topic::Topic;
 use steps::{Changes, answer_step, insert_locals, run_first};
 
 pub(super) use script::script;

@@ -28,10 +28,10 @@ use tokio::time::timeout;
 
 use super::ClientTopics;
 use crate::client::handed_client::{HandedSubscriber, HandedSubscriptions, Marker};
+use crate::client::topic::Topic;
 use crate::message::reply::{Reply, ReplyTo};
 use crate::stats::slow_log::BackendId;
 use crate::subscribers::marker::{self, REFUSED, SLOT_CHANNELS_SINCE, SUBSCRIBED, has_text};
-use crate::subscribers::topic::Topic;
 use crate::subscribers::{Subscribers, Tap};
 use crate::worker::random_hex;
 

@@ -2,9 +2,9 @@
 
 use command::Command;
 
-use super::record::ClientRecord;
-use crate::worker::memory_rank::{Holder, MemoryRank};
-use crate::worker::{BufferGauge, Worker};
+use super::{BufferGauge, Worker};
+use crate::client::memory_rank::{Holder, MemoryRank};
+use crate::client::record::ClientRecord;
 
 impl ClientRecord {
     /// Reports that the client now holds `held` bytes.

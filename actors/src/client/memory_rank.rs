@@ -22,7 +22,7 @@ pub(crate) struct MemoryRank(u8);
 
 impl MemoryRank {
     /// The number of all ranks.
-    pub(super) const COUNT: u8 = 3 * SIZES;
+    pub(crate) const COUNT: u8 = 3 * SIZES;
 
     pub(crate) fn new(holder: Holder, bytes: usize) -> Self {
         let doublings = bytes.max(2).ilog2();
@@ -31,17 +31,17 @@ impl MemoryRank {
         Self(holder as u8 * SIZES + size)
     }
 
-    pub(super) fn index(self) -> usize {
+    pub(crate) fn index(self) -> usize {
         self.0.into()
     }
 
     /// All ranks whose clients are closed earlier.
-    pub(super) fn higher(self) -> impl Iterator<Item = Self> {
+    pub(crate) fn higher(self) -> impl Iterator<Item = Self> {
         (self.0 + 1..Self::COUNT).map(Self)
     }
 
     /// The fewest bytes of a client with this rank.
-    pub(super) fn bytes_min(self) -> usize {
+    pub(crate) fn bytes_min(self) -> usize {
         let size = self.0 % SIZES;
         ((2 + usize::from(size % 2)) << (size / 2)) / 2
     }

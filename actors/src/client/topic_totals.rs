@@ -26,11 +26,11 @@ impl Totals {
         self.0.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn add(&self, topic: &Topic) {
+    pub(crate) fn add(&self, topic: &Topic) {
         *self.write().entry(topic.clone()).or_default() += 1;
     }
 
-    pub(super) fn remove(&self, topic: &Topic) {
+    pub(crate) fn remove(&self, topic: &Topic) {
         let mut totals = self.write();
         match totals.get_mut(topic) {
             Some(clients) if *clients > 1 => *clients -= 1,

@@ -8,8 +8,8 @@ use std::time::Duration;
 use slog::{Logger, warn};
 use tokio::time::Instant;
 
-use super::log_limit::LogLimit;
 use crate::message::client_error::RequestFailure;
+use crate::stats::log_limit::LogLimit;
 
 const KEPT: Duration = Duration::from_secs(3600);
 
