@@ -18,14 +18,13 @@
 //!
 //! | layer         | modules                                                             |
 //! |---------------|---------------------------------------------------------------------|
-//! | simulation    | `sim`                                                               |
 //! | clients       | [`listener`], [`supervisor`], [`session`]                           |
 //! | what they use | [`queries`], [`auth`], `replication`, `subscribers`, [`servers`]    |
 //! | routing       | [`topology`], [`router`], [`migrator`], [`backend_conn`]            |
 //! | shared state  | [`worker`]                                                          |
 //! | its parts     | [`client`], [`redirects`], [`server_state`], `tracking`, `scripts`  |
 //! | smaller parts | [`audit`], [`users`], [`hot_keys`], `value_codec`                   |
-//! | basics        | [`message`], `io`, [`stats`], `defect`                              |
+//! | basics        | [`message`], `io`, [`stats`], `defect`, `sim`                       |
 //!
 //! These uses point upwards nevertheless:
 //!
@@ -33,8 +32,8 @@
 //! * `queries` uses `supervisor`: sessions ask the supervisors of all workers.
 //! * `router` uses `servers`: a redirected request needs further requests, which the router routes.
 //! * `client` uses `auth`: the record of a client holds its login, which refers to the record.
-//! * `backend_conn` uses `sim`: the simulation has switches for the gates.
-//! * `worker` uses `backend_conn`: a worker holds the gates.
+//! * `sim` uses `supervisor`: it passes on the clients of a simulation, as the listener does.
+//! * `sim` uses `worker`: it counts these clients.
 //!
 //! Bounds: a session accepts requests only while its window has room (`client::window`), so the sum of all
 //! windows bounds the number of messages, and the mailboxes need no limit of their own. Every wait has a

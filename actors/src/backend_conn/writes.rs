@@ -10,10 +10,10 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::effects::may_write;
-use super::gate::Unconfirmed;
 use super::{BackendConnActor, BackendRole, ForwardBatch, ForwardRequest, Run, gate};
 use crate::message::client_error::RequestFailure;
 use crate::message::reply::{Piece, Reply, ReplyBatch, ReplyTo};
+use crate::server_state::gates::Unconfirmed;
 use crate::stats::slow_log::Stamps;
 
 /// Replies to the front run, of which the last one is incomplete.

@@ -23,6 +23,7 @@ use super::source::SourceCommand;
 use super::{MigratorActor, Side};
 use crate::backend_conn::gate;
 use crate::message::client_error::RequestFailure;
+use crate::server_state::gates::Unconfirmed;
 
 /// How long a drain waits for a confirmation. A stalled replica must not block the update that
 /// removes it.
@@ -116,7 +117,7 @@ impl MigratorActor {
         self.confirmations.next += 1;
         let server = if side == Side::Source { &migration.source } else { &migration.target };
         let bytes = release.keys.iter().map(|key| size_of_val(key) + key.1.len()).sum();
-        let finish = move |result: Result<(), gate::Unconfirmed>| {
+        let finish = move |result: Result<(), Unconfirmed>| {
             reply_to.do_send(Confirmed { number, side, is_confirmed: result.is_ok() });
         };
         gate::hold(&self.worker, server, bytes, Box::new(finish));

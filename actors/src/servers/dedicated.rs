@@ -21,12 +21,12 @@ use tokio::time::{Instant, sleep};
 
 use super::processes::{INFO_SERVER, is_host_name, run_id};
 use super::{REDIRECTED_PAUSE, Servers};
-use crate::backend_conn::gate::Unconfirmed;
 use crate::backend_conn::{ASKING, BackendRole, ConnMode, DISCARDED, Redirection, Target, connect};
 use crate::backend_conn::{demotions, gate};
 use crate::client::blocked_clients::Unblock;
 use crate::message::client_error::RequestFailure;
 use crate::router::reservations::{Recall, Reservation};
+use crate::server_state::gates::Unconfirmed;
 use crate::server_state::idle_conns::{ConnKey, OpenConn};
 use crate::worker::{Shared, Worker};
 

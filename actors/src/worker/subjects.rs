@@ -9,7 +9,6 @@ use routing::placement::Placement;
 use tokio::sync::watch;
 
 use super::{OutPool, spares};
-use crate::backend_conn::gate::Gates;
 use crate::io::local_queue::LocalQueue;
 use crate::io::{ReadArena, WriteTimer};
 use crate::message::expected_reply::FirstReplies;
@@ -17,6 +16,7 @@ use crate::message::request::ReturnedBatch;
 use crate::message::route_batch::RouteBatch;
 use crate::scripts::LoadedScripts;
 use crate::server_state::bulk_conns::BulkConns;
+use crate::server_state::gates::Gates;
 use crate::server_state::idle_conns::IdleConns;
 use crate::server_state::processes::Processes;
 use crate::server_state::script_observers::ScriptObservers;

@@ -22,7 +22,7 @@ const WINDOW: u32 = 32;
 
 /// Decides how the next confirmations of a gate overlap, from the results of the last ones.
 #[derive(Default)]
-pub(super) struct Pace {
+pub(crate) struct Pace {
     late_confirmations_left: Cell<u32>,
     /// How many further confirmations may run beside the first one.
     further: Cell<u32>,
@@ -32,7 +32,7 @@ pub(super) struct Pace {
 
 impl Pace {
     /// How many confirmations may run at a time.
-    pub(super) fn overlap(&self) -> usize {
+    pub(crate) fn overlap(&self) -> usize {
         #[cfg(feature = "sim")]
         if crate::sim::HAS_FAR_REPLICAS.get() {
             return OVERLAP_MAX as usize;
@@ -40,12 +40,12 @@ impl Pace {
         1 + self.further.get() as usize
     }
 
-    pub(super) fn asks_early(&self) -> bool {
+    pub(crate) fn asks_early(&self) -> bool {
         self.late_confirmations_left.get() == 0
     }
 
     /// Counts a confirmation, with the round trip of its slowest replica, and whether it has asked too early.
-    pub(super) fn note(&self, round_trip: Option<Duration>, has_missed: bool) {
+    pub(crate) fn note(&self, round_trip: Option<Duration>, has_missed: bool) {
         self.late_confirmations_left
             .update(|left| if has_missed { LATE_AFTER_MISS } else { left.saturating_sub(1) });
         let Some(time) = round_trip else { return };

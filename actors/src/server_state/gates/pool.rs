@@ -15,7 +15,7 @@ use tokio::time::sleep;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The connections of a gate to one server. Confirmers take turns to use them.
-pub(super) struct Pool<C> {
+pub(crate) struct Pool<C> {
     idle: RefCell<Vec<C>>,
     /// One permit for each connection. Without connections there is one permit, whose holder opens the first
     /// connection.
@@ -37,13 +37,13 @@ impl<C> Default for Pool<C> {
 }
 
 impl<C: 'static> Pool<C> {
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.count.get() > 0
     }
 
     /// Lets a question use a connection, in the order of the calls. If the question fails or is dropped, the
     /// connection is closed.
-    pub(super) async fn ask<T, E: 'static, F>(
+    pub(crate) async fn ask<T, E: 'static, F>(
         self: &Rc<Self>,
         open: impl Fn() -> F,
         question: impl AsyncFnOnce(&mut C) -> Result<T, E>,
