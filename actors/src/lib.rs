@@ -26,7 +26,7 @@
 //! | smaller parts | [`audit`], [`users`], [`hot_keys`], `value_codec`                   |
 //! | basics        | [`message`], `io`, [`stats`], `defect`, `sim`                       |
 //!
-//! These uses point upwards nevertheless:
+//! These uses point upwards nevertheless, and `tidy` refuses any other:
 //!
 //! * `session` uses `supervisor`: a session tells its supervisor that it has ended or is idle.
 //! * `queries` uses `supervisor`: sessions ask the supervisors of all workers.

@@ -7,6 +7,7 @@
 //! | `forms`     | forms of code and comments that are hard to read                        |
 //! | `messages`  | the grammar of log lines and error texts                                |
 //! | `manifests` | dependencies between crates, lints, licenses                            |
+//! | `layers`    | dependencies between the modules of `actors`                            |
 //! | `documents` | settings, routes, fields and commands that must be documented           |
 //! | `links`     | links, source paths and the index of the manual                        |
 //! | `guarantees` | the tests that each guarantee names                                    |
@@ -22,6 +23,7 @@ mod files;
 mod forms;
 mod guarantees;
 mod invariants;
+mod layers;
 mod links;
 mod manifests;
 mod messages;
@@ -79,6 +81,7 @@ fn check(root: &Path) -> Result<Vec<Finding>> {
         findings.extend(files::check_text(path, text));
     }
     findings.extend(manifests::check(&tree)?);
+    findings.extend(layers::check(&tree)?);
     findings.extend(documents::check(&tree)?);
     findings.extend(links::check(&tree, &|path| root.join(path).exists()));
     findings.extend(invariants::check(tree.texts()));
