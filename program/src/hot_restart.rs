@@ -26,7 +26,7 @@
 //! * [`link`]: the messages, and [`mod@format`]: their version;
 //! * [`progress`]: whether this process can be replaced now;
 //! * [`sets`]: changes of the in-sync sets, which do not end the old process;
-//! * [`services`]: the hot restart of a process with several services;
+//! * [`samaritan_services`]: the hot restart of a process with several services;
 //! * [`spawn`]: starts a new process on SIGUSR2, with [`detach`].
 
 pub(crate) mod detach;
@@ -35,7 +35,7 @@ mod link;
 pub(crate) mod new;
 pub(crate) mod old;
 mod progress;
-pub(crate) mod services;
+pub(crate) mod samaritan_services;
 mod sets;
 pub(crate) mod spawn;
 

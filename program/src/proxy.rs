@@ -3,7 +3,7 @@
 //! The start probes the backends, binds both sockets, starts the actors and logs the addresses, in this
 //! order. SIGTERM and SIGINT shut the proxy down; a second signal ends it at once, unless it follows within
 //! [`SAME_SIGNAL`]. A new process can replace the proxy: see [`crate::hot_restart`]. One process can also run
-//! several proxies: see [`crate::services`].
+//! several proxies: see [`crate::samaritan_services`].
 
 pub(crate) mod auto_online;
 pub(crate) mod backends;

@@ -1,5 +1,5 @@
 //! The status of the proxy in a coordinator, and how sessions with a coordinator are opened. Shared by
-//! [`membership`](crate::membership) and [`jodis`](crate::jodis).
+//! [`codis1_membership`](crate::codis1_membership) and [`jodis`](crate::jodis).
 
 use std::future::Future;
 use std::pin::Pin;

@@ -1,1 +1,1 @@
-../../../control/discovery/src/services/messages/wire.rs
+../../../control/discovery/src/samaritan_services/messages/wire.rs

@@ -10,7 +10,7 @@ use crate::cli::settings;
 use crate::process::output;
 use crate::process::output::Failure;
 use crate::process::security::Security;
-use crate::services;
+use crate::samaritan_services;
 
 /// Prints warnings and errors to standard error, and one line to standard output if the file is valid.
 pub(crate) fn run(file: &Path, topology: Option<&str>, is_dashboard: bool) -> Result<(), Failure> {
@@ -31,8 +31,11 @@ pub(crate) fn run(file: &Path, topology: Option<&str>, is_dashboard: bool) -> Re
         Security::of_dashboard(&loaded.config)?;
         risks.extend(loaded.config.open_port());
         (loaded.warnings, config::has_secrets::<DashboardConfig>(&name, &text))
-    } else if services::is_services_file(file) {
-        (services::read(&name, &text, None).inspect_err(settings::report_warnings)?.1, false)
+    } else if samaritan_services::is_services_file(file) {
+        (
+            samaritan_services::read(&name, &text, None).inspect_err(settings::report_warnings)?.1,
+            false,
+        )
     } else if topology.is_none() && config::ServeLoader::is_for(&text) {
         config::use_names_of_serve();
         let config::Loaded { config, warnings, .. } = settings::load_served(&name, &text)?;

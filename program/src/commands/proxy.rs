@@ -15,7 +15,7 @@ use crate::process::{limits, logging};
 use crate::proxy::auto_online::Source;
 use crate::start::RefusedStart;
 use crate::start::slots;
-use crate::{proxy, services};
+use crate::{proxy, samaritan_services};
 
 /// The exit status after a reload. systemd ignores it, because the new process is the main process. But if that one
 /// has crashed before systemd has read its id, the status counts, and only a failure restarts the service.
@@ -24,7 +24,7 @@ const STATUS_RELOADED: u8 = 75;
 /// Runs the proxy until it is shut down.
 pub(crate) fn run(args: &ProxyArgs) -> Result<(), Failure> {
     if let Some(path) = args.config.as_deref().or(args.samaritan.default_file())
-        && (args.samaritan.is_chosen || services::is_services_file(path))
+        && (args.samaritan.is_chosen || samaritan_services::is_services_file(path))
     {
         return run_services(args, path);
     }
@@ -60,12 +60,12 @@ pub(crate) fn run(args: &ProxyArgs) -> Result<(), Failure> {
 
 /// Runs the services of a file of Samaritan.
 fn run_services(args: &ProxyArgs, path: &Path) -> Result<(), Failure> {
-    let loaded = services::load(args, path)?;
+    let loaded = samaritan_services::load(args, path)?;
     let pidfile = match &args.settings.pidfile {
         Some(path) => Some(path.into()),
         None => args.samaritan.default_pidfile()?,
     };
-    ended(&services::run(loaded, pidfile, args.replace || samaritan::has_parent())?)
+    ended(&samaritan_services::run(loaded, pidfile, args.replace || samaritan::has_parent())?)
 }
 
 /// The exit status of a proxy.

@@ -17,9 +17,11 @@ use anyhow::Context as _;
 use config::Topology;
 use coordinator::codis1::{Proxy, ProxyState, Stored as _};
 use coordinator::codis3::Jodis;
+use discovery::codis1_membership::{
+    MemberDependencies, Membership, advertised, connect_to_product,
+};
 use discovery::coordination::{CoordinatorStatus, MembershipState};
 use discovery::jodis::JodisRegistration;
-use discovery::membership::{MemberDependencies, Membership, advertised, connect_to_product};
 use slog::{Logger, info, warn};
 use tokio::sync::watch;
 use tokio::time::sleep;

@@ -20,8 +20,8 @@ use actors::topology::QuerySlots;
 use actors::worker::CommandCounts;
 use admin_api::stats::ProcessUsage;
 use config::Topology;
+use discovery::codis1_membership::advertised;
 use discovery::coordination::MembershipState;
-use discovery::membership::advertised;
 use serde::Serialize;
 
 use crate::proxy::admin::{ACTOR_TIMEOUT, Admin, no_response};

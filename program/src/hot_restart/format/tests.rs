@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::*;
-use crate::hot_restart::{Answer, Begin, Request, services};
+use crate::hot_restart::{Answer, Begin, Request, samaritan_services};
 
 const RECORDINGS: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../integration/tests/releases/recordings");
@@ -49,8 +49,8 @@ fn the_messages_of_release_08a45204_are_read_and_written() {
     let answers = read(recorded, "old ");
     assert!(matches!(answers[..], [Answer::Offer(_), Answer::Slots(_), Answer::Client(_)]));
     let recorded = include_str!("08a45204-services.txt");
-    assert_eq!(read::<services::Request>(recorded, "new ").len(), 2);
-    assert_eq!(read::<services::Answer>(recorded, "old ").len(), 2);
+    assert_eq!(read::<samaritan_services::Request>(recorded, "new ").len(), 2);
+    assert_eq!(read::<samaritan_services::Answer>(recorded, "old ").len(), 2);
 }
 
 #[test]
@@ -89,8 +89,8 @@ fn the_messages_of_release_e8050745_are_read_and_written() {
         ]
     ));
     let recorded = include_str!("e8050745-services.txt");
-    assert_eq!(read::<services::Request>(recorded, "new ").len(), 2);
-    assert_eq!(read::<services::Answer>(recorded, "old ").len(), 2);
+    assert_eq!(read::<samaritan_services::Request>(recorded, "new ").len(), 2);
+    assert_eq!(read::<samaritan_services::Answer>(recorded, "old ").len(), 2);
 }
 
 /// The file `hot-restart.txt` of each release that has one.

@@ -10,8 +10,8 @@ use actors::topology::{QuerySlots, TopologyActor};
 use actors::worker::Shared;
 use config::{Config, Topology};
 use coordinator::{Coordinator, Memory, MemoryStore, NodePath, Timeouts};
+use discovery::codis1_membership::{MemberDependencies, Membership};
 use discovery::coordination::{Connect, MembershipState};
-use discovery::membership::{MemberDependencies, Membership};
 use routing::{SlotId, SlotTable};
 use tokio::task::{JoinHandle, LocalSet, yield_now};
 

@@ -11,7 +11,7 @@
 //! The services of the file run as long as the process: if one cannot start, the process exits with its error. Only
 //! one whose port is taken tries again. A management server can add, change and remove other services at any time.
 //!
-//! A signal stops all services. A new process can take over their clients: see [`crate::hot_restart::services`].
+//! A signal stops all services. A new process can take over their clients: see [`crate::hot_restart::samaritan_services`].
 //!
 //! * [`settings`]: the settings of each service.
 //! * [`supervisor`]: starts, replaces and stops the services.
@@ -25,7 +25,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use config::Config;
-use discovery::services::{ManagementServer, Services, follow};
+use discovery::samaritan_services::{ManagementServer, Services, follow};
 use samaritan::{Bootstrap, Discovery};
 use slog::{Logger, warn};
 use tokio::net::UdpSocket;
@@ -35,8 +35,8 @@ use tokio::sync::watch;
 pub(crate) use self::settings::{Loaded, is_services_file, load, read};
 use self::supervisor::{Process, Supervisor};
 use crate::hot_restart::Progress;
-use crate::hot_restart::services::new::OldServices;
-use crate::hot_restart::services::old::ProcessSockets;
+use crate::hot_restart::samaritan_services::new::OldServices;
+use crate::hot_restart::samaritan_services::old::ProcessSockets;
 use crate::process::logging::Log;
 use crate::process::{limits, logging};
 use crate::proxy::sockets::bind;

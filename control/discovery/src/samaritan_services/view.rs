@@ -9,7 +9,7 @@
 //! settings and servers while the server sends invalid settings or no servers. Only a TCP service loses its
 //! last server, if that is removed by name.
 //!
-//! Pure. Bounds: see `services.rs`; each name has at most [`NAME_BYTES_MAX`].
+//! Pure. Bounds: see `samaritan_services.rs`; each name has at most [`NAME_BYTES_MAX`].
 
 use std::collections::BTreeMap;
 

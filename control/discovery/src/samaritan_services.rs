@@ -2,7 +2,7 @@
 //! settings and servers.
 //!
 //! ```text
-//! management server ── dependencies, configs, endpoints ──► client ──► view ──► Services ──► `program/src/services`
+//! management server ── dependencies, configs, endpoints ──► client ──► view ──► Services ──► `program/src/samaritan_services`
 //!         ▲                                                   │
 //!         └────────────────── subscriptions ──────────────────┘
 //! ```

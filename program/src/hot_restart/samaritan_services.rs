@@ -1,4 +1,4 @@
-//! Replaces a process with several services: see [`crate::services`].
+//! Replaces a process with several services: see [`crate::samaritan_services`].
 //!
 //! ```text
 //! new process                                old process

@@ -10,7 +10,7 @@ use std::time::Duration;
 use actix::Addr;
 use actors::listener::ListenerActor;
 use anyhow::{Context as _, bail, ensure};
-use discovery::services::LastServers;
+use discovery::samaritan_services::LastServers;
 use samaritan::{Address, Endpoint, EndpointType, Service};
 use slog::{Logger, info, warn};
 use tokio::sync::watch;

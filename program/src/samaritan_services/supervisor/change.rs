@@ -5,7 +5,7 @@
 use routing::BackendAddr;
 use samaritan::Service;
 
-use crate::services::settings::servers;
+use crate::samaritan_services::settings::servers;
 
 /// What a change requires.
 #[derive(Clone, Debug, PartialEq, Eq)]

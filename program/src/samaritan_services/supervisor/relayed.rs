@@ -13,10 +13,10 @@ use slog::{info, o};
 
 use super::Process;
 use super::entry::{Entry, listen};
-use crate::hot_restart::services::new::OldServices;
-use crate::hot_restart::services::{OfferedService, ServiceState, SlotRanges};
+use crate::hot_restart::samaritan_services::new::OldServices;
+use crate::hot_restart::samaritan_services::{OfferedService, ServiceState, SlotRanges};
 use crate::process::limits;
-use crate::services::settings;
+use crate::samaritan_services::settings;
 
 /// A relay that accepts clients.
 pub(super) struct Relayed {

@@ -17,7 +17,7 @@ use config::{
     BackendUrl, ClusterReads, Compat, Compression, Config, ConfigError, Loader, LogLevel, Origin,
     Problem, ProtoType, Secret, StatePath,
 };
-use discovery::services::IS_SUPPORTED;
+use discovery::samaritan_services::IS_SUPPORTED;
 use samaritan::{Address, Bootstrap, Endpoint, EndpointType, Protocol, ReadStrategy, parse_for};
 
 use crate::cli::ProxyArgs;

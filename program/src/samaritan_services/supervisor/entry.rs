@@ -20,13 +20,13 @@ use super::Process;
 use super::change::{Change, change};
 use super::relayed::Relayed;
 use crate::hot_restart::old::Successor;
-use crate::hot_restart::services::new::OldServices;
-use crate::hot_restart::services::{OfferedService, ServiceState, SlotRanges};
+use crate::hot_restart::samaritan_services::new::OldServices;
+use crate::hot_restart::samaritan_services::{OfferedService, ServiceState, SlotRanges};
 use crate::process::limits;
 use crate::proxy::sockets::bind;
 use crate::proxy::{self, SharedHost, Sockets, StartedProxy};
-use crate::services::settings;
-use crate::services::thread::{Before, Event, Reporter, Start, spawn};
+use crate::samaritan_services::settings;
+use crate::samaritan_services::thread::{Before, Event, Reporter, Start, spawn};
 
 /// The delays before the next attempt to start a proxy.
 const DELAYS: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));

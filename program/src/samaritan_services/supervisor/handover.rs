@@ -1,6 +1,6 @@
 //! The steps of the supervisor when this process replaces another one, or is replaced.
 //!
-//! The messages and their time limits are in [`crate::hot_restart::services`].
+//! The messages and their time limits are in [`crate::hot_restart::samaritan_services`].
 
 use anyhow::{anyhow, bail};
 use slog::{info, warn};
@@ -10,7 +10,7 @@ use super::Supervisor;
 use super::entry::Entry;
 use crate::cli::samaritan;
 use crate::hot_restart::Link;
-use crate::hot_restart::services::new::OldService;
+use crate::hot_restart::samaritan_services::new::OldService;
 use crate::proxy::{Signals, replace_pidfile};
 
 impl Supervisor {
