@@ -28,13 +28,19 @@ pub(crate) fn detached(data: &Bytes, range: Range<usize>) -> Bytes {
     }
 }
 
-/// The most bytes of a heavy client that are read or written before the light clients of the worker continue (INVARIANT Z-1).
+/// The most bytes of a heavy client that are read or written in one turn. A heavy client has a deep
+/// pipeline or a large value. After its turn, the worker serves its other sockets, so that light
+/// clients do not wait behind all of that data (INVARIANT Z-1).
 pub(crate) const TURN_BYTES_MAX: usize = 64 * 1024;
 
 /// A value up to this size is not worth several turns.
 pub(crate) const UNDIVIDED_BYTES_MAX: usize = 256 * 1024;
 
-/// Wakes the task again after the worker has looked at all its sockets. A task that wakes itself would run up to 61 times first.
+/// Ends the turn of a task that has more work: it is woken again after the worker has looked at all
+/// its sockets.
+///
+/// Calling the waker directly would not let the others run. Tokio polls up to 61 ready tasks before
+/// it looks at the sockets, so a task that wakes itself could run that often first.
 pub(crate) fn end_turn(cx: &mut Context<'_>) {
     // The first poll of `yield_now` defers the waker, and is always pending.
     let _ = pin!(tokio::task::yield_now()).poll(cx);

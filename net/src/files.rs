@@ -17,9 +17,11 @@ pub fn create_private(path: &Path) -> io::Result<File> {
     File::options().read(true).write(true).create(true).truncate(true).mode(PRIVATE_MODE).open(path)
 }
 
-/// Lets only the owner read a file of an earlier version, if there is one.
+/// Lets only the owner read the file at `path`, if it exists. An earlier version may have created
+/// it with wider permissions, and the mode given to `open` only applies to new files.
 pub fn make_private(path: &Path) {
-    // The file of another user is replaced by the next change.
+    // Errors are ignored: the file may be missing, or belong to another user. Such a file cannot be
+    // made private here, but the next change replaces it with a new one.
     let _ = fs::set_permissions(path, Permissions::from_mode(PRIVATE_MODE));
 }
 

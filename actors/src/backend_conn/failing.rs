@@ -55,7 +55,8 @@ impl BackendConnActor {
                 "requests" => requests, "cause" => %loss);
         }
         *self.status.last_failure.borrow_mut() = Some(loss.to_string());
-        // A server may close idle connections; the delay must not grow from that.
+        // A server may close idle connections. Such a loss after a stable time is no failed
+        // attempt, so the delay must not grow from it.
         if self.worker.clock.now_ms().saturating_sub(self.connected_ms) >= STABLE_AFTER_MS {
             self.backoff.reset();
         }
@@ -79,8 +80,12 @@ impl BackendConnActor {
         self.schedule_attempt(ctx);
     }
 
-    /// Connects at once after the first loss, and with each tick while requests are held. In all other cases,
-    /// requests are refused until the next attempt.
+    /// Connects again, or sets the time of the next attempt.
+    ///
+    /// The first attempt after a reset of the backoff is made at once, and the unwritten requests
+    /// wait for it. Before any other attempt, the connection is `Down`, and its requests fail or
+    /// are returned. The delay comes from the backoff, except after a failed attempt while requests
+    /// may wait for the successor of a lost primary: then it is zero, so the next tick connects.
     pub(super) fn schedule_attempt(&mut self, ctx: &Context<Self>) {
         let now_ms = self.worker.clock.now_ms();
         let is_held = self.status.is_within_hold(now_ms);
@@ -131,6 +136,7 @@ impl BackendConnActor {
                 self.fail_run(run, RequestFailure::BackendDown, false);
             }
         }
+        // Admitting every waiter empties the queue.
         while let Some(waiter) = self.waiting.pop_admitted(|_| true) {
             if let Waiter::Batch(batch) = waiter {
                 self.refuse(batch, RequestFailure::BackendDown);
@@ -153,7 +159,8 @@ impl BackendConnActor {
         };
         let stamps = self.stamps_of(&run);
         let mut requests = SmallVec::from_slice(run.unanswered());
-        // A lost connection does not say whether the other nodes of a cluster have the slot now.
+        // Only the reads of a replica are sent elsewhere. The requests of a primary fail, also in a
+        // cluster, because a lost connection does not say whether another node has the slot now.
         let is_replica = self.status.target.role == BackendRole::Replica;
         let source = if is_replica { run.source } else { None };
         let Some((data, parts)) = source else {
@@ -214,6 +221,8 @@ impl BackendConnActor {
         }
     }
 
+    /// Tells the session that its requests have failed, and counts them. If a primary is down or
+    /// has timed out, this is also reported as a refusal.
     pub(super) fn fail(
         &self,
         reply_to: &ReplyTo,
@@ -237,7 +246,11 @@ impl BackendConnActor {
     }
 }
 
-/// Applies what the proxy has found out after a primary has refused a write.
+/// Applies the result of the check that follows when a primary refuses a write.
+///
+/// The check opens a new connection to the same address. If that reaches a replica, too, the server
+/// is marked as demoted. If it reaches a primary, older connections may still lead to the old
+/// primary, so they are replaced.
 pub(super) fn check_demotion(conn: &mut BackendConnActor) {
     let target = &conn.status.target;
     if target.role == BackendRole::Replica {
@@ -248,12 +261,14 @@ pub(super) fn check_demotion(conn: &mut BackendConnActor) {
     if conn.io.is_some() && !conn.is_outdated && demotion.is_outdated(conn.attempted) {
         conn.worker.servers.idle_conns.close_all(&target.addr);
         conn.is_outdated = true;
+        // With a limit of 0, no batch joins the requests in flight. When these are answered, the
+        // pump closes the outdated connection. Connecting again restores the limit.
         conn.requests_max = 0;
     }
 }
 
-/// Marks the slot table of a cluster as possibly outdated, because another node may have the slots of a
-/// backend.
+/// Marks the slot table of a cluster as possibly outdated: when a backend fails, another node may
+/// have taken over its slots.
 pub(super) fn suspect_slots(worker: &Worker) {
     if worker.servers.is_cluster {
         worker.shared.redirects.suspect();

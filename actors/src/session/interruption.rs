@@ -15,7 +15,8 @@ use std::rc::Rc;
 
 use crate::message::level::Level;
 
-/// Why a command is interrupted.
+/// Why a command is interrupted. The order of the variants matters: each is greater than those
+/// above it, and an `Interruption` keeps the greatest cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Cause {
     /// Another process can repeat the request.
@@ -37,15 +38,16 @@ pub(super) struct Interruption {
 impl Interruption {
     /// Whether the command has no reply yet.
     pub(super) fn is_running(self: &Rc<Self>) -> bool {
+        // The session holds one reference, and the command holds another until it ends.
         Rc::strong_count(self) > 1
     }
 
-    /// Interrupts the command.
+    /// Interrupts the command. Has no effect if a greater cause was already requested.
     pub(super) fn request(&self, cause: Cause) {
         self.cause.raise(Some(cause));
     }
 
-    /// Waits for an interruption with this cause or a later one.
+    /// Waits for an interruption whose cause is `at_least` or greater, in the order of `Cause`.
     pub(super) async fn requested(&self, at_least: Cause) {
         self.cause.reached(Some(at_least)).await;
     }

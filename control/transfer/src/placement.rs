@@ -53,8 +53,9 @@ const UPDATES_MS: u64 = 100;
 /// A longer expected wait needs a confirmation.
 const WAIT_MS_MAX: u64 = 30_000;
 
-/// New joins need a confirmation if they gather spread keys: if they move at least [`GATHERED_KEYS_MIN`] keys
-/// into one slot, and at least one in [`GATHERED_PART`] of all keys.
+/// A join is a rule that puts keys together, so it may fill one slot with keys that are spread
+/// today. A change with a new join needs a confirmation if the keys that it moves into one slot are
+/// at least [`GATHERED_KEYS_MIN`], and at least one in [`GATHERED_PART`] of all keys.
 const GATHERED_KEYS_MIN: u64 = 500;
 const GATHERED_PART: u64 = 10;
 
@@ -117,6 +118,7 @@ impl RuleChange<'_> {
 
     /// The risk of new joins that move many keys into one slot.
     fn risk_of_gathering(&self, found: &Misplaced) -> Option<String> {
+        // Without a new join there is no such risk, and `?` returns `None`.
         self.new.iter().find(|rule| rule.is_join() && !self.old.contains(rule))?;
         let [_, new] = self.placements();
         let mut counts = BTreeMap::<SlotId, u64>::new();
@@ -124,6 +126,8 @@ impl RuleChange<'_> {
             keys.iter()
                 .for_each(|key| *counts.entry(new.of(*database).slot_of(key)).or_default() += 1);
         }
+        // The search may have seen only a part of the keys, so the count of the slot that gets the
+        // most is scaled up to the expected total.
         let keys = counts.into_values().max()?.saturating_mul(found.expected_keys) / found.len();
         (keys >= GATHERED_KEYS_MIN.max(found.all_keys / GATHERED_PART)).then(|| {
             format!(
@@ -133,8 +137,11 @@ impl RuleChange<'_> {
         })
     }
 
-    /// Whether a recorded script has used keys on a wrong server, and will not do so any more. The change is
-    /// then meant to reveal those keys.
+    /// Whether a recorded script uses keys on a wrong server under the old rules, but not under the
+    /// new ones.
+    ///
+    /// Clients do not find the keys that such a script has written. The change is then meant to
+    /// reveal them, so revealing hidden keys needs no confirmation.
     fn repairs_script(&self, proxies: &[ProxyReports]) -> bool {
         let [old, new] = self.placements();
         let is_repaired = |link: &KeyLink| {
@@ -263,6 +270,9 @@ impl RuleChange<'_> {
         let patience = u32::try_from(plan.wait_ms.saturating_mul(3))
             .unwrap_or(u32::MAX)
             .clamp(PATIENCE_MS[0], PATIENCE_MS[1]);
+        // This checks the versions: only a proxy of an earlier version reports no `usage`. With
+        // such a proxy, `check_versions` lets no key move, and `wait_ms` is only set if keys may
+        // move.
         let wait_ms = proxies.iter().all(|(report, _)| report.usage.is_some()).then_some(patience);
         let mut begun = Misplaced::default();
         let moved = async {

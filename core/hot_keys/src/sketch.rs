@@ -167,8 +167,10 @@ impl Sketch {
 
     /// Ends the interval: returns all candidates, the hottest first, and removes all counts.
     ///
-    /// There are up to eight times as many candidates as hot keys. Only the hot keys are reliable, but
-    /// with few requests all of them are.
+    /// The result may be up to eight times as long as the `hot_keys` given to `new`: there are four
+    /// candidates per hot key, and the number of sets is rounded up to a power of two. Only the
+    /// first `hot_keys` entries are reliable, because colder keys replace each other as candidates.
+    /// With few requests, all entries are reliable.
     #[must_use]
     pub fn take(&mut self) -> Vec<HotKey> {
         let requests = self.sets.summaries.iter().flat_map(|summary| summary.requests);

@@ -95,7 +95,9 @@ pub struct DurabilityForm {
 }
 
 impl DurabilityForm {
-    /// Whether a proxy that does not know this form behaves correctly.
+    /// Whether this form may be left out of a slot update. A proxy without the form lets clients
+    /// write and waits for no replica, which is correct exactly if the mode is `off` and access is
+    /// open.
     #[must_use]
     pub fn is_optional(&self) -> bool {
         self.mode.is_off() && self.access.is_open()
@@ -111,8 +113,10 @@ pub struct AwaitedGroup {
     pub awaited: RunIds,
     /// Whether the in-sync set has a replica.
     pub is_protected: bool,
-    /// The value of [`REFUSALS_FIELD`] that each server keeps as long as it executes all commands. Only set
-    /// if the servers differ in their versions or modules.
+    /// The expected value of [`REFUSALS_FIELD`] for each server, by address. A replica that refuses
+    /// a command lacks that write although its offset advances, and only this count shows it. So a
+    /// replica with another count confirms no write. Only set if the servers differ in their
+    /// versions or modules.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub refusals: BTreeMap<String, u64>,
     /// The group's other servers. They only join the in-sync set if a proxy reaches them.

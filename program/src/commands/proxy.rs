@@ -17,8 +17,11 @@ use crate::start::RefusedStart;
 use crate::start::slots;
 use crate::{proxy, samaritan_services};
 
-/// The exit status after a reload. systemd ignores it, because the new process is the main process. But if that one
-/// has crashed before systemd has read its id, the status counts, and only a failure restarts the service.
+/// The exit status of the old process after a reload. It is not 0, although nothing has failed.
+///
+/// Usually systemd ignores it, because the new process is the main process by then. But if the new
+/// process crashes before systemd has read its id, this status counts as that of the service. With
+/// `Restart=on-failure`, 0 would then leave the service stopped.
 const STATUS_RELOADED: u8 = 75;
 
 /// Runs the proxy until it is shut down.

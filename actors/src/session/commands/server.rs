@@ -1,4 +1,4 @@
-//! TIME, ROLE, LOLWUT, COMMAND, SCRIPT SHOW and the HELP subcommands.
+//! TIME, ROLE, LOLWUT, COMMAND, SCRIPT SHOW, MONITOR and the HELP subcommands.
 
 use std::rc::Rc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -87,7 +87,8 @@ pub(super) fn show_script(call: &mut Call<'_>) {
         let failure = match servers.list().await {
             Ok(list) => {
                 let replies = servers.ask_all(&list.all(), &request.into()).await;
-                // The script, or else an error of a server that may have it.
+                // The lowest rank wins, and `false` sorts before `true`. So the script comes first,
+                // then an error of a server that may have it, and NOSCRIPT last.
                 let rank =
                     |reply: &&Bytes| (reply.starts_with(b"-"), reply.starts_with(b"-NOSCRIPT"));
                 match replies.iter().filter(|reply| !reply.is_empty()).min_by_key(rank) {

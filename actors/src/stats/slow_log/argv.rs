@@ -1,8 +1,9 @@
 //! The arguments of a request: how the slow log keeps and shows them.
 //!
 //! Whether a request was slow is known only after its reply, when its own bytes have been released.
-//! So the data for an entry is copied from every request. The cost is one copy of the request, and
-//! one copy for all short requests of a read.
+//! So the data for an entry is copied from every request, before it is known to be needed. A short
+//! request is copied unchanged, which lets all short requests of one read share a single copy
+//! operation. Of a longer request, only the parts that an entry shows are copied.
 //!
 //! ```text
 //! short:   the unchanged request              *2 $3 GET $3 key
@@ -45,8 +46,12 @@ pub(crate) fn is_kept_whole(request_bytes: usize, command: &Command) -> bool {
     request_bytes <= WHOLE_BYTES_MAX && !command.hides_arguments()
 }
 
-/// Whether an argument may be a secret. The parameters of CONFIG SET whose values are secrets have one of
-/// these words in their names: `masterauth`, `masteruser`, `requirepass`, `tls-key-file-pass`.
+/// Whether an argument may be a secret. Only meant for commands for which `hides_arguments` is
+/// true: except for CONFIG SET, MIGRATE and HELLO, all arguments after the name of the command and
+/// subcommand count as secrets, so the key of a GET would count, too.
+///
+/// The parameters of CONFIG SET whose values are secrets have one of the `WORDS` in their names:
+/// `masterauth`, `masteruser`, `requirepass`, `tls-key-file-pass`.
 pub(crate) fn is_secret(args: &Args<'_>, command: &Command, index: usize) -> bool {
     const WORDS: [&[u8]; 3] = [b"auth", b"pass", b"user"];
     let before = |count: usize| {

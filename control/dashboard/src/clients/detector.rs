@@ -43,7 +43,9 @@ impl Detector {
         Self { servers, proxies, suspects: Rc::default(), turn: Rc::default() }
     }
 
-    /// A detector with other connections, which shares the suspects. Its first round follows the current one.
+    /// A detector that uses other connections, but shares the suspects with this one, so that their
+    /// times of silence are kept. Both also share the lock `turn`, so the first round of the new
+    /// detector waits for a round that this one is still running.
     pub(crate) fn continue_with(&self, servers: Rc<Servers>, proxies: Rc<Proxies>) -> Self {
         Self { servers, proxies, suspects: Rc::clone(&self.suspects), turn: Rc::clone(&self.turn) }
     }

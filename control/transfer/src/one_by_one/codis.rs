@@ -99,7 +99,9 @@ async fn move_slot(
         if transfer.must_stop() {
             return Ok(Transferred::Interrupted);
         }
-        // The size of the next keys is unknown.
+        // The source chooses the next keys, so their size is unknown. 1 is the smallest size that
+        // still finds a full target. 0 would never find one, and would also ask the target before
+        // each command, even if it is known not to evict keys.
         memory::check_eviction(transfer, target_conn, 1).await?;
         let begun = Instant::now();
         let answer = source.ask(&request, ANSWER_TIMEOUT).await?;

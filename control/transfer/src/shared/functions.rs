@@ -61,6 +61,10 @@ pub(crate) async fn copy(
             break;
         }
         let is_unchanged = transfer.notes.libraries.borrow().as_ref() == Some(&present);
+        // The difference may be a client's change that has reached only one of the servers so far,
+        // and a correction could undo it. That is possible if clients use the target, and its
+        // libraries are not known to be those of the last match. Then the servers are compared
+        // again, but only before the first correction, and at most for `CHANGE_TIME_MAX`.
         if has_clients && !is_unchanged && passes == 0 && Instant::now() < end {
             sleep(CHANGE_PAUSE).await;
             continue;

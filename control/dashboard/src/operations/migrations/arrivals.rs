@@ -1,8 +1,9 @@
 //! Keys that migrate to or from a group whose primary is being replaced.
 //!
-//! A source that has received a `MIGRATE` for the old primary may execute it late, and delete the keys. The
-//! keys would be lost, because the replica does not get them any more. So no replica takes over before the
-//! source has executed everything.
+//! `MIGRATE` writes keys to the primary of the target group, and then deletes them on the source. A
+//! source may execute it late, when a replica of the target has already taken over. The keys would
+//! then reach only the old primary, which that replica no longer follows, and be lost. So no
+//! replica takes over before the source has executed all commands that it has received.
 
 use std::time::Duration;
 

@@ -70,6 +70,8 @@ impl BackupDirectory {
             others.filter(|path| is_named(path) && !path.is_symlink() && *path != self.path),
         );
         others.sort();
+        // All backups of this product that were written to the end, and so have a manifest. This
+        // includes those with gaps, for which `Manifest::is_complete` is false.
         let mut complete = Vec::new();
         for path in others {
             match Manifest::read(&path) {
@@ -100,6 +102,8 @@ impl BackupDirectory {
         let kept = if new.is_complete() {
             [
                 kept_times(&good, keep, new.time_ms, &losses),
+                // The count includes the new backup, so 1 keeps none of the latest older ones. Only
+                // those before a loss remain.
                 kept_times(&incomplete, NonZeroUsize::MIN, new.time_ms, &losses),
             ]
             .concat()
@@ -110,6 +114,7 @@ impl BackupDirectory {
             ]
             .concat()
         };
+        // From here on, the list holds the backups to delete.
         complete.retain(|(_, manifest)| !kept.contains(&manifest.time_ms));
         for (path, manifest) in &complete {
             // The manifest is deleted first: without it, the remaining files do not count as a backup.
@@ -128,8 +133,9 @@ impl BackupDirectory {
     }
 }
 
-/// The times of the older backups that stay: the latest ones, and the last one before each recent loss of
-/// keys, because only that backup has the lost keys.
+/// The times of the older backups that stay: the latest `keep - 1`, because `keep` includes the new
+/// backup, and the last one before each recent loss of keys, because only that backup has the lost
+/// keys.
 fn kept_times(older: &[u64], keep: NonZeroUsize, now_ms: u64, losses: &[u64]) -> Vec<u64> {
     let losses = losses.iter().map(|time| time.saturating_mul(1000));
     let recent = losses.filter(|loss_ms| now_ms.saturating_sub(*loss_ms) < LOSS_KEPT_MS);
