@@ -470,8 +470,10 @@ static_services:
     assert_eq!(text(&output.stdout), format!("{path}: ok\n"));
     std::fs::write(path, file.replace("Redis", "MySQL")).expect("write a file");
     let expected = format!(
-        "error: {path}:4:74: `static_services[0].config.protocol` is not supported: Keyway only proxies \
-         Redis. Use ProxySQL or HAProxy for MySQL, and remove this service\n"
+        "warning: {path}:4:74: `static_services[0].config.protocol` starts no service, as in \
+         Samaritan: use `TCP`, with a `mysql_checker` in `health_check`\n\
+         error: {path}:3:3: `static_services` must contain at least one service for `Redis` or \
+         `TCP`\n"
     );
     check_refused(&["check", path], 1, &expected);
     check_usage(
