@@ -6,6 +6,7 @@
 //! | [`acceptor`] | accepts the connections of clients                                            |
 //! | [`tls`]    | certificates and handshakes                                                     |
 //! | [`files`]  | replaces files atomically                                                       |
+//! | [`state_file`] | the state directory of a proxy                                              |
 //! | [`watched`] | files that are read again when they change                                     |
 //! | [`proxy_header`] | the PROXY protocol of load balancers                                      |
 //! | [`client`] | sends requests to one server and reads the replies                              |
@@ -43,6 +44,7 @@ pub mod sample;
 pub mod script_users;
 pub mod sentinel;
 pub mod socket;
+pub mod state_file;
 mod task;
 pub mod tls;
 pub mod watched;

@@ -26,7 +26,7 @@ use admin_api::SlotForm;
 use admin_api::generation::Joined;
 use anyhow::Context as _;
 use config::Config;
-use mover::StateError;
+use net::state_file::StateError;
 use routing::{BackendAddr, SlotTable};
 use slog::{Logger, info, warn};
 use thiserror::Error;

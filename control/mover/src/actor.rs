@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use admin_api::moves::{Included, LockForm, MoveRequest, MoverReport};
+use net::state_file::StateError;
 use routing::slot_lock::{LEASE, LockOrder};
 use routing::{SlotLock, SlotTable};
 use slog::{info, warn};
@@ -44,7 +45,6 @@ use crate::moves::{MoverDependencies, Moves, Run};
 use crate::record::MoveControl;
 use crate::rejoin;
 use crate::report::report;
-use crate::state_file::StateError;
 
 /// How often the mover checks whether the process was suspended.
 const SUSPENSION_CHECK_PERIOD: Duration = Duration::from_secs(1);

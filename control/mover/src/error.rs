@@ -1,6 +1,7 @@
 //! Errors of requests to the mover, by what the caller can do about them, and errors of the steps
 //! of a batch.
 
+use net::state_file::StateError;
 use routing::{BackendAddr, SlotId};
 use thiserror::Error;
 use tokio::task::JoinError;
@@ -8,7 +9,6 @@ use transfer::TransferError;
 
 use crate::control::{ControlError, ProxyControl};
 use crate::forms::SlotError;
-use crate::state_file::StateError;
 
 /// Why a request failed. Nothing has changed, except with [`MoverError::Unsaved`].
 #[derive(Debug, Error)]

@@ -7,10 +7,11 @@
 
 use std::path::{Path, PathBuf};
 
+use net::state_file::StateError;
 use serde::{Deserialize, Serialize};
 
+use crate::disk;
 use crate::record::MoveRecord;
-use crate::state_file::{self, StateError};
 
 /// The name of the file.
 pub const FILE: &str = "moves.json";
@@ -65,7 +66,7 @@ pub(crate) fn text(saved: &Saved) -> serde_json::Result<Vec<u8>> {
 
 /// Reads the file. Without a file there are no moves yet.
 pub(crate) fn read(path: &Path) -> Result<Saved, StateError> {
-    let Some(bytes) = state_file::read(path)? else {
+    let Some(bytes) = disk::read(path)? else {
         return Ok(Saved { next_id: 1, ..Saved::default() });
     };
     let damaged = |text: String| StateError::Damaged { path: PathBuf::from(path), text };
@@ -129,7 +130,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(FILE);
         assert_eq!(read(&path).unwrap().next_id, 1);
-        state_file::replace(&path, &text(&saved()).unwrap()).unwrap();
+        disk::replace(&path, &text(&saved()).unwrap()).unwrap();
         assert_eq!(format!("{:?}", read(&path).unwrap()), format!("{:?}", saved()));
     }
 

@@ -8,7 +8,7 @@
 //! | `accept.rs`          | checks a request and saves the move                                  |
 //! | `moves.rs`           | the state of all moves                                               |
 //! | `record.rs`          | a move as it is saved; `journal.rs` the file of all moves            |
-//! | `state_file.rs`      | atomic writes of state files                                         |
+//! | `disk.rs`            | reads and writes the journal, also in the simulation                 |
 //! | `engine.rs`          | runs a move: batches in parallel                                     |
 //! | `steps.rs`           | the steps of a batch; `forms.rs` the slot forms that they use        |
 //! | `copying.rs`         | the steps of a batch whose slots are copied                          |
@@ -33,6 +33,7 @@ mod adoption;
 mod control;
 mod copying;
 mod direction;
+mod disk;
 mod engine;
 mod error;
 mod forms;
@@ -50,7 +51,6 @@ mod report;
 mod silence;
 #[cfg(feature = "sim")]
 pub mod sim;
-pub mod state_file;
 mod steps;
 mod work;
 
@@ -66,4 +66,3 @@ pub use moves::MoverDependencies;
 pub use options::PROXIES_MAX;
 pub use placement::{ChangeRules, PlanRules, SuggestRules};
 pub use record::MoveControl;
-pub use state_file::{StateDir, StateError};

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::SlotSet;
+use net::state_file::StateError;
 use routing::{KeySpace, SlotId};
 use slog::{Logger, info, warn};
 use tokio::sync::{Mutex, Notify};
@@ -19,11 +20,11 @@ use tokio::time::{Instant, timeout};
 use transfer::{CredentialsOf, TransferLimits, TransferNotes};
 
 use crate::control::Fleet;
+use crate::disk;
 use crate::error::MoverError;
 use crate::journal::{self, ENDED_MAX, Saved};
 use crate::peers::Peers;
 use crate::record::{Batch, MoveControl, MoveRecord};
-use crate::state_file::{self, StateError};
 
 /// Time limit for writing the journal.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -325,14 +326,14 @@ impl Moves {
 
     /// Saves all moves.
     pub(crate) async fn save(&self) -> Result<(), StateError> {
-        let result = self.write(|path, text| state_file::replace(path, &text)).await;
+        let result = self.write(|path, text| disk::replace(path, &text)).await;
         *self.save_error.borrow_mut() = result.as_ref().err().map(ToString::to_string);
         result
     }
 
     /// Reserves the disk space that the next [`Self::save`] needs.
     pub(crate) async fn reserve_space(&self) -> Result<(), StateError> {
-        self.write(|path, text| state_file::reserve(path, text.len() + GROWTH_BYTES_MAX)).await
+        self.write(|path, text| disk::reserve(path, text.len() + GROWTH_BYTES_MAX)).await
     }
 
     /// Calls a function with the file and its current text, on a thread that may block.
@@ -352,7 +353,7 @@ impl Moves {
         };
         let text = journal::text(&saved).map_err(|error| io(std::io::Error::other(error)))?;
         let path = self.path.clone();
-        let written = state_file::spawn_blocking(move || {
+        let written = disk::spawn_blocking(move || {
             let result = action(&path, text);
             // Released by this thread, so that the next write follows this one even after a timeout.
             drop(guard);

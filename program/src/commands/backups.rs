@@ -8,7 +8,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use dashboard::Order;
-use mover::state_file;
+use net::state_file;
 
 use super::product::Client;
 use crate::cli::BackupCommand;

@@ -118,7 +118,7 @@ impl Directory {
     pub(super) fn replace(&self, name: &str, content: &[u8]) -> Result<()> {
         let path = self.path.join(name);
         path.parent().map(create).transpose()?;
-        mover::state_file::replace(&path, content)?;
+        net::state_file::replace(&path, content)?;
         if name.ends_with("/install") || name == SSH_SCRIPT {
             fs::set_permissions(&path, Permissions::from_mode(PRIVATE_MODE))?;
         }

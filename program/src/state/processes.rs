@@ -9,7 +9,7 @@ use std::path::Path;
 
 use admin_api::Model;
 use admin_api::generation::process_name;
-use mover::state_file;
+use net::state_file;
 use slog::{Logger, warn};
 
 const FILE: &str = "processes.txt";

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use actors::worker::Shared;
-use mover::{StateError, state_file};
+use net::state_file::{self, StateError};
 use routing::placement::KeyUsage;
 use serde::{Deserialize, Serialize};
 use slog::{Logger, warn};

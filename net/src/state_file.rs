@@ -1,4 +1,4 @@
-//! Atomic writes of state files.
+//! The state directory of a proxy, and atomic writes of the files in it.
 //!
 //! ```text
 //! write `name.new` -> fsync -> rename to `name` -> fsync of the directory
@@ -7,7 +7,7 @@
 //!
 //! [`reserve`] creates `name.new` in advance, as large as the next content. The next write then
 //! needs no space, even if the disk is full. (File systems that never write in place, such as btrfs
-//! and ZFS, need space all the same.)
+//! and ZFS, need space nevertheless.)
 //!
 //! Blocking: async callers use a separate thread.
 
@@ -17,7 +17,6 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use thiserror::Error;
-use tokio::task::JoinHandle;
 
 /// The lock file of a directory.
 const LOCK: &str = "lock";
@@ -134,14 +133,9 @@ impl StateDir {
 /// # Errors
 /// The write failed. The file has the old or the new content.
 pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), StateError> {
-    #[cfg(feature = "sim")]
-    if let Some(environment) = crate::sim::environment() {
-        let io = |error| StateError::Io { action: "write", path: path.to_owned(), error };
-        return environment.write_file(path, bytes).map_err(io);
-    }
     let fresh = path.with_extension("new");
     let replaced =
-        open_fresh(&fresh).and_then(|file| net::files::replace(&file, &fresh, path, bytes));
+        open_fresh(&fresh).and_then(|file| crate::files::replace(&file, &fresh, path, bytes));
     replaced.map_err(|error| StateError::Io { action: "write", path: path.to_owned(), error })
 }
 
@@ -163,12 +157,6 @@ pub fn keep_copy(path: &Path, format: u64) -> Result<(), StateError> {
 /// # Errors
 /// The space cannot be reserved, for example because the disk is full.
 pub fn reserve(path: &Path, bytes: usize) -> Result<(), StateError> {
-    #[cfg(feature = "sim")]
-    if let Some(environment) = crate::sim::environment() {
-        let io =
-            |error| StateError::Io { action: "reserve space for", path: path.to_owned(), error };
-        return environment.reserve_file(path, bytes).map_err(io);
-    }
     let fresh = path.with_extension("new");
     let io = |error| StateError::Io { action: "reserve space for", path: path.to_owned(), error };
     let mut file = open_fresh(&fresh).map_err(io)?;
@@ -210,10 +198,6 @@ pub fn remove(path: &Path) -> io::Result<()> {
 /// The file exists and cannot be read.
 pub fn read(path: &Path) -> Result<Option<Vec<u8>>, StateError> {
     let io = |error| StateError::Io { action: "read", path: path.to_owned(), error };
-    #[cfg(feature = "sim")]
-    if let Some(environment) = crate::sim::environment() {
-        return environment.read_file(path).map_err(io);
-    }
     let file = match File::open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -228,23 +212,8 @@ pub fn read(path: &Path) -> Result<Option<Vec<u8>>, StateError> {
     Ok(Some(bytes))
 }
 
-/// Runs blocking work on a separate thread; in the simulation, as a task.
-pub(crate) fn spawn_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> JoinHandle<T> {
-    #[cfg(feature = "sim")]
-    if let Some(environment) = crate::sim::environment() {
-        return tokio::task::spawn_local(async move {
-            tokio::time::sleep(environment.disk_latency()).await;
-            work()
-        });
-    }
-    tokio::task::spawn_blocking(work)
-}
-
 #[cfg(test)]
 mod tests {
-
     use super::*;
 
     #[test]
