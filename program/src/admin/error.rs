@@ -16,6 +16,12 @@ pub(crate) enum RequestError {
     /// ended.
     #[error("{0}")]
     Busy(String),
+    /// The dashboard has changed nothing, because the login is missing or wrong.
+    #[error("{0}")]
+    Unauthorized(String),
+    /// The dashboard has changed nothing, because its version is older than the order.
+    #[error("{0}")]
+    UnknownOrder(String),
     /// The request was not sent, or only reads.
     #[error("{0}")]
     Failed(String),
@@ -37,11 +43,19 @@ impl RequestError {
 
     /// The text of an error, if it is a refusal.
     pub(crate) fn refusal_of(error: &anyhow::Error) -> Option<String> {
-        matches!(
-            error.downcast_ref(),
-            Some(Self::Refused(_) | Self::Unconfirmed(_) | Self::Busy(_))
-        )
-        .then(|| format!("{error:#}"))
+        match error.downcast_ref()? {
+            Self::Refused(_)
+            | Self::Unconfirmed(_)
+            | Self::Busy(_)
+            | Self::Unauthorized(_)
+            | Self::UnknownOrder(_) => Some(format!("{error:#}")),
+            Self::Failed(_) | Self::Unknown(_) => None,
+        }
+    }
+
+    /// Whether an error says that the dashboard is too old for the order.
+    pub(crate) fn is_unknown_order(error: &anyhow::Error) -> bool {
+        matches!(error.downcast_ref(), Some(Self::UnknownOrder(_)))
     }
 }
 

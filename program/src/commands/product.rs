@@ -24,6 +24,7 @@ use dashboard::{Allowed, Logins, Order};
 use routing::BackendAddr;
 
 use super::slots::warn;
+use crate::admin::error::RequestError;
 use crate::admin::product;
 use crate::cli::{
     GroupCommand, MigrationsCommand, ProductCommand, ProxiesCommand, SentinelsCommand,
@@ -217,10 +218,9 @@ async fn rebalance(
     if !is_confirmed && !plan.is_empty() {
         let slots = plan.clone().into_iter().collect();
         if let Err(error) = dashboard.order(&Order::CheckMigrations { slots, allow }).await {
-            let text = format!("{error:#}");
             // Earlier versions do not have this order.
-            if !text.contains("unknown variant") {
-                warn(&text);
+            if !RequestError::is_unknown_order(&error) {
+                warn(&format!("{error:#}"));
             }
         }
     }

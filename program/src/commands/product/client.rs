@@ -21,6 +21,9 @@ use crate::commands::slots::{Accepted, confirming, warn};
 /// The status of requests without a valid user.
 const STATUS_UNAUTHORIZED: u16 = 401;
 
+/// The words with which the JSON parser of a dashboard refuses an order that its version lacks.
+const UNKNOWN_ORDER: &str = "unknown variant";
+
 const SIGN_IN: &str = "sign in with KEYWAY_LOGIN=USER:PASSWORD";
 const NO_DASHBOARD: &str = "this command needs a dashboard, see --dashboard and docs/setups.md";
 
@@ -77,8 +80,8 @@ impl<'a> Client<'a> {
             match self.product().await {
                 Err(error)
                     if Instant::now() < deadline
-                        && RequestError::refusal_of(&error)
-                            .is_some_and(|refusal| !refusal.contains(": 401,")) =>
+                        && RequestError::refusal_of(&error).is_some()
+                        && !matches!(error.downcast_ref(), Some(RequestError::Unauthorized(_))) =>
                 {
                     sleep(ELECTION_TIME / 20).await;
                 }
@@ -217,6 +220,10 @@ impl<'a> Client<'a> {
             } else if is_busy || text.ends_with(dashboard::product::LATER) {
                 // A dashboard of 0.3.0 sets no mark, and offline slots have none.
                 RequestError::Busy(text)
+            } else if matches!(error, ApiError::Status(STATUS_UNAUTHORIZED)) {
+                RequestError::Unauthorized(text)
+            } else if error.is_refusal() && text.contains(UNKNOWN_ORDER) {
+                RequestError::UnknownOrder(text)
             } else {
                 RequestError::new(&error, text, is_change)
             }

@@ -12,6 +12,7 @@ use transfer::{KeySave, Manifest, ProductSize, SaveMethod, TransferContext, Tran
 
 use super::report::{Progress, Waiting};
 use super::reservation::Reservation;
+use crate::admin::error::RequestError;
 use crate::commands::slots::{show, warn};
 
 const MISSES_MAX: u32 = 2;
@@ -79,7 +80,7 @@ async fn fork(
                 return Ok(Fork::Impossible { reason });
             }
             Ok(KeyHold::Refused(text)) => return Err(TransferError::Failed { text }),
-            Err(error) if format!("{error:#}").contains("unknown variant") => {
+            Err(error) if RequestError::is_unknown_order(&error) => {
                 let reason = "the leading dashboard is older than 0.4.0".to_owned();
                 return Ok(Fork::Impossible { reason });
             }

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use transfer::Manifest;
 
 use super::Client;
+use crate::admin::error::RequestError;
 use crate::admin::text::printable;
 use crate::commands::slots::{show, warn};
 use crate::process::output;
@@ -81,10 +82,9 @@ impl Waiting {
 /// same.
 pub(super) async fn note(dashboard: &Client<'_>, note: BackupNote) {
     if let Err(error) = dashboard.order(&Order::NoteBackup { note }).await {
-        let text = format!("{error:#}");
         // Dashboards before 0.5.0 do not know this order.
-        if !text.contains("unknown variant") {
-            warn(&format!("`status` will not show this result: {text}"));
+        if !RequestError::is_unknown_order(&error) {
+            warn(&format!("`status` will not show this result: {error:#}"));
         }
     }
 }
