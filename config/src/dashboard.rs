@@ -158,7 +158,8 @@ settings! {
     /// Script on the machines of the Sentinels, which they run for events. They refuse it unless their
     /// configuration has `sentinel deny-scripts-reconfig no`.
     sentinel_notification_script: Text = String::new();
-    /// The same, for a script that they run after a failover.
+    /// Script on the machines of the Sentinels, which they run after a failover. They refuse it unless
+    /// their configuration has `sentinel deny-scripts-reconfig no`.
     sentinel_client_reconfig_script: Text = String::new();
 
     ["Process"]

@@ -27,7 +27,7 @@ settings! {
     /// The members of an etcd that stores the product for several machines. Empty: the product is
     /// in the state directory.
     etcd: List = String::new();
-    /// The same with ZooKeeper.
+    /// The servers of a ZooKeeper that stores the product for several machines, instead of etcd.
     zookeeper: List = String::new();
     /// The connections that use `tls_cert_file`, `tls_key_file` and `tls_ca_file`: any of
     /// `["clients", "admin", "servers", "coordinator"]`. Without `servers`, only those with a
