@@ -228,7 +228,7 @@ impl Workers {
         });
         let confirmed = async {
             for confirmation in confirmations.await.into_iter().flatten().flatten() {
-                // An error: the server is not reachable.
+                // An error means that the server is not reachable, so there is nothing to wait for.
                 let _ = confirmation.await;
             }
         };
@@ -272,7 +272,7 @@ impl Workers {
         async move { readiness::joined(answers.await.into_iter().flatten().chain(scripts)) }
     }
 
-    /// Adds the requests until now to the hot keys.
+    /// Makes each worker add the requests that it has sampled so far to the shared hot keys.
     pub(crate) fn report_hot_keys(&self) -> impl Future<Output = Vec<()>> + 'static {
         self.ask(SupervisorActor::report_hot_keys)
     }

@@ -91,8 +91,9 @@ use server_list::publish_table;
 use slot_load::SlotLoad;
 use tracking::connect_broadcasting;
 
-/// The number of ticks between two notices to a session that its requests are still parked. Without these
-/// notices, the session would be closed because of lost replies.
+/// The number of ticks between two notices to a session that its requests are still parked. Without
+/// these notices, the session would be closed because of lost replies. Idle dedicated connections
+/// and old entries of `own_writes` are removed at the same interval.
 const TICKS_PER_NOTICE: u32 = 20;
 
 /// This worker connects to every backend, also to unused ones, so that the proxy detects backends
@@ -126,9 +127,9 @@ pub struct RouterActor {
     outages: Outages,
     /// Connections have returned requests since the parked ones were last routed.
     has_returned_requests: bool,
-    /// The round in progress, which holds slots.
+    /// The round of the slot update in progress, which holds slots: see `fill`.
     filling: Option<Filling>,
-    /// Requests on connections of single clients.
+    /// The slots that are kept on their server for requests on dedicated connections.
     reservations: Reservations,
     /// Requests that a node of a Redis Cluster has redirected.
     redirected: Redirected,
@@ -149,7 +150,7 @@ pub struct RouterActor {
     /// Recent writes of the sessions, if the choice of replicas depends on them.
     own_writes: Option<OwnWrites>,
     /// Grows with every batch, so that reads alternate between equal replicas.
-    turn: usize,
+    replica_rotation: usize,
     load: SlotLoad,
     ticks: u32,
 }
@@ -186,7 +187,7 @@ impl RouterActor {
             moving: Vec::new(),
             is_lease_over: false,
             own_writes: None,
-            turn: 0,
+            replica_rotation: 0,
             load: SlotLoad::default(),
             ticks: 0,
         };
@@ -391,6 +392,7 @@ impl RouterActor {
             requests.extend_from_slice(pending);
             pending.clear();
             let mode = batch.mode;
+            // The last recipient takes the bytes and the address, which saves cloning them.
             if self.touched.is_empty() && self.moving.is_empty() {
                 return self.send(backend, mode, batch.into_forward(requests));
             }
@@ -421,6 +423,7 @@ impl RouterActor {
         self.backends.conn(backend, mode, class, &self.worker, retry_to)
     }
 
+    /// Derives the routes from the slot table, and updates everything else that depends on it.
     fn compile(&mut self) {
         self.has_leased_lock = has_leased_lock(&self.table);
         let backends = &mut self.backends;
@@ -454,7 +457,7 @@ fn ready_replica(
     for group in 0..router.routes.replica_groups(route).len() {
         let replicas = router.routes.replica_groups(route).get(group).map_or(0, Vec::len);
         for offset in 0..replicas {
-            let place = (router.turn + offset) % replicas;
+            let place = (router.replica_rotation + offset) % replicas;
             if let Some(replica) = router.routes.replica(route, group, place)
                 && router.conn(replica, mode, ReplyClass::Small).is_some_and(|conn| {
                     conn.status.is_ready() && !conn.status.is_lease_over(now_us)

@@ -75,8 +75,9 @@ struct Scripts {
 /// Which servers have which scripts, from the view of one worker.
 #[derive(Debug, Default)]
 pub(crate) struct LoadedScripts {
-    /// The scripts by server and index of the connection. A script counts from the moment at which
-    /// it is sent, and other connections can overtake it.
+    /// The scripts by server and index of the connection. A script counts as loaded from the moment
+    /// at which it is sent. That only holds for later requests on the same connection, because
+    /// those on other connections can overtake it.
     loaded: RefCell<HashSet<(BackendId, usize, ScriptDigest)>>,
     /// The generation of the store to which `loaded` belongs.
     generation: Cell<u64>,
@@ -191,7 +192,8 @@ impl ScriptStore {
         self.generation.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A script, if a client has loaded it through this proxy.
+    /// A script, if a client has sent it through this proxy with SCRIPT LOAD or EVAL, and it is
+    /// still kept.
     pub(crate) fn get(&self, digest: ScriptDigest) -> Option<Bytes> {
         if self.is_empty() {
             return None;
@@ -217,6 +219,7 @@ impl LoadedScripts {
     pub(crate) fn note_evaluated(&self, store: &ScriptStore, script: &[u8]) {
         let (seen_removals, recent) = &mut *self.recent.borrow_mut();
         let removals = store.removals.load(Ordering::Relaxed);
+        // A recent script is not stored again. After a removal, the store may lack any of them.
         if std::mem::replace(seen_removals, removals) != removals {
             recent.clear();
         }

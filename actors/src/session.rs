@@ -129,6 +129,7 @@ enum Phase {
 
 /// What the client has sent, before it becomes requests.
 struct Input {
+    /// Tells whether the socket may have new input, so that reads without a result are avoided.
     watch: InputWatch,
     /// Whether the client has closed its side of the connection.
     is_half_closed: bool,
@@ -275,6 +276,7 @@ impl Actor for SessionActor {
         let record = &self.client.record;
         let reason = self.close_reason;
         record.report_memory(0, worker);
+        // The client stays connected, so it is neither counted nor reported as closed.
         if reason == CloseReason::Suspended {
             return;
         }
@@ -340,7 +342,8 @@ impl Handler<DrainSession> for SessionActor {
 
 impl SessionActor {
     fn close(&mut self, reason: CloseReason, ctx: &mut Context<Self>) {
-        // actix also delivers the remaining messages to an actor that is stopping.
+        // actix also delivers the remaining messages to an actor that is stopping. Such a message
+        // must not replace the first reason.
         if ctx.state().alive() {
             self.close_reason = reason;
             ctx.stop();
@@ -357,8 +360,10 @@ impl SessionActor {
         let output = self.output_bytes();
         let record = &self.client.record;
         record.in_flight.set(self.window.len());
-        // While complete requests wait, the session does not read the rest of the next one.
+        // While complete requests wait, the session does not read the rest of the next one. That is
+        // not the client's delay, so the time limit for partial requests must not apply.
         record.is_partial.set(!self.input.partial.is_empty() && self.input.stalled.is_empty());
+        // If nothing was unsent before, the time limit for a slow reader begins now.
         if record.unsent_bytes.replace(self.out.len()) == 0 {
             record.write_ms.set(self.worker.clock.now_ms());
         }

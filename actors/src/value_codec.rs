@@ -93,7 +93,8 @@ impl ValueCodec {
     pub(crate) fn new(config: &Config, counts: &Arc<CompressionCounts>) -> Option<Rc<Self>> {
         let (algorithm, threshold) = match config.compression {
             config::Compression::Off => return None,
-            // Only values that look compressed are wrapped, so that they are read back unchanged.
+            // No value reaches this threshold. Only values that look compressed are still wrapped,
+            // so that they are read back unchanged.
             config::Compression::Read => (Algorithm::Snappy, usize::MAX),
             config::Compression::Snappy => (Algorithm::Snappy, config.compression_threshold),
             config::Compression::Zstd => (Algorithm::Zstd, config.compression_threshold),
@@ -182,7 +183,8 @@ impl ValueCodec {
             && [Algorithm::Snappy, Algorithm::Zstd].into_iter().all(is_unchanged)
     }
 
-    /// Whether replies should stay compressed until a client has read this many bytes.
+    /// Whether further replies should stay compressed, because the client still has `unsent_bytes`
+    /// to read. With an empty output, they never wait, even if the limit is 0.
     pub(crate) fn must_wait(&self, unsent_bytes: usize) -> bool {
         unsent_bytes >= self.pause_bytes.max(1)
     }
@@ -204,6 +206,8 @@ impl ValueCodec {
             largest = largest.max(len);
             sum = sum.saturating_add(len);
         });
+        // The limits only apply if expanding enlarges the data: what the server has sent
+        // uncompressed is passed on.
         if largest > self.expanded_max && largest > reply.len() {
             return encode::error(out, VALUE_TOO_LARGE);
         }
@@ -238,6 +242,7 @@ fn for_each_part(values: ReadValues, reply: &[u8], take: &mut impl FnMut(Part<'_
     for (index, element) in elements.map_while(Result::ok).enumerate() {
         let is_pair = element.starts_with(b"*");
         match values {
+            // The first element is the cursor, the second has the fields and their values.
             ReadValues::Scanned if index == 1 => {
                 for_each_part(ReadValues::EverySecond, element, take);
             }

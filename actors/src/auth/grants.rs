@@ -5,7 +5,9 @@
 //!
 //! * all servers have answered recently, and the proxy understands all their rules;
 //! * no user has been changed through this proxy since;
-//! * a server has allowed the same command before. So a version whose categories differ from ours gains nothing.
+//! * a server has allowed the same command before. So if a server's version puts a command into
+//!   other ACL categories than the proxy does, the proxy still allows nothing that the server
+//!   denies.
 
 use std::cell::Cell;
 use std::rc::Rc;

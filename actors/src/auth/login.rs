@@ -100,7 +100,7 @@ impl Login {
     }
 
     /// Whether `acl_file` still allows the subscriptions of the client.
-    pub(super) fn has_its_topics(&self) -> bool {
+    pub(super) fn may_keep_subscriptions(&self) -> bool {
         let grants = self.grants();
         let topics = self.topics.borrow().upgrade();
         let (Some(Grants::File(user)), Some(topics)) = (grants.as_deref(), topics) else {
@@ -138,7 +138,8 @@ impl Login {
         }
     }
 
-    /// Whether the servers have not confirmed this login for so long that it is revoked.
+    /// Whether the servers have not confirmed this login for so long that it is revoked. Never true
+    /// for a user of `acl_file`, which needs no server.
     pub(crate) fn is_unchecked(&self) -> bool {
         !matches!(self.grants().as_deref(), Some(Grants::File(_)))
             && self.checked.get().elapsed() >= super::logins::UNCHECKED_MAX

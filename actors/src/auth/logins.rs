@@ -104,6 +104,8 @@ impl Logins {
             .collect();
         let mut all = self.grants.borrow_mut();
         let old = all.get(user).and_then(Weak::upgrade);
+        // Other clients may still use the old permissions, and must not rely on them any more. If
+        // the rules are the same, the time is set again below.
         if let Some(Grants::Servers(old)) = old.as_deref() {
             old.asked.set(None);
         }
@@ -147,8 +149,10 @@ impl Logins {
             let mut by_user: BTreeMap<Box<str>, Vec<Weak<Login>>> = BTreeMap::new();
             for login in self.by_client.borrow().values().filter_map(Weak::upgrade) {
                 match login.check_with_file(&self.worker) {
-                    Some(LoginStatus::Valid) if login.has_its_topics() => {}
-                    // A user that has left the file must not continue with its old permissions.
+                    Some(LoginStatus::Valid) if login.may_keep_subscriptions() => {}
+                    // The file does not have the user, so the servers check it. But a login whose
+                    // permissions came from the file is revoked: its user has left the file, and
+                    // must not continue with its old permissions.
                     None if !matches!(login.grants().as_deref(), Some(Grants::File(_))) => {
                         by_user.entry(login.user.clone()).or_default().push(Rc::downgrade(&login));
                     }
@@ -202,6 +206,7 @@ impl Logins {
             let names = topics.iter().map(|topic| &topic.name[..]);
             let request = login.dry_run(std::iter::once(kind.subscribe().as_bytes()).chain(names));
             let reply = timeout(USER_TIMEOUT, self.servers.ask(&server, &request)).await;
+            // ACL DRYRUN answers OK, or gives the reason for a denial as a bulk string.
             match reply.unwrap_or_default().first() {
                 Some(b'+') => {}
                 Some(b'$') => return LoginStatus::Invalid,

@@ -176,7 +176,8 @@ fn refused(error: &str) -> LoginFailure {
     if !["NOPERM ", "ERR ", "WRONGPASS "].iter().any(|code| error.starts_with(code)) {
         return LoginFailure::State(format!("-{error}\r\n").into());
     }
-    // The error for an unknown command repeats its arguments.
+    // The error for an unknown command repeats its arguments, which may contain the password of the
+    // script user. They are cut off.
     let error = error.split(", with args").next().unwrap_or_default();
     LoginFailure::Refused(format!("the server has answered `{error}`"))
 }

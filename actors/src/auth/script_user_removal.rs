@@ -43,7 +43,7 @@ pub async fn run(shared: Arc<Shared>, topology: Addr<TopologyActor>, log: Logger
     if !has_users && !settings.config.operator_commands {
         return;
     }
-    let mut searched = BTreeSet::new();
+    let mut servers_to_search = BTreeSet::new();
     let mut refusing = BTreeSet::new();
     let mut last_search = Instant::now();
     loop {
@@ -54,15 +54,15 @@ pub async fn run(shared: Arc<Shared>, topology: Addr<TopologyActor>, log: Logger
             (idle < IDLE_MAX || refusing.contains(&purpose.server))
                 && is_acl_user(settings, &purpose.user)
         });
-        if has_users && (searched.is_empty() || last_search.elapsed() >= SEARCH_PERIOD) {
+        if has_users && (servers_to_search.is_empty() || last_search.elapsed() >= SEARCH_PERIOD) {
             let Ok(table) = topology.send(QuerySlots).await else { return };
             let servers = table.assignments().flat_map(|(_, slot)| {
                 slot.primary.iter().chain(slot.replica_groups.iter().flatten())
             });
-            searched = servers.cloned().collect();
+            servers_to_search = servers.cloned().collect();
             last_search = Instant::now();
             // A server with an entry is searched for abandoned users, even if the entry is empty.
-            for server in searched.difference(&refusing) {
+            for server in servers_to_search.difference(&refusing) {
                 due.entry(server.clone()).or_default();
             }
         }

@@ -34,7 +34,9 @@ pub(crate) fn sets_password(args: &Args<'_>) -> bool {
 /// Whether the reply to a CONFIG GET may contain a password.
 pub(crate) fn may_get_secret(args: &Args<'_>) -> bool {
     args.iter().skip(2).map(normalized).any(|pattern| {
-        // `[` begins a class of characters, within which servers ignore the case, too.
+        // `[` begins a class of characters, within which servers ignore the case, too. Putting the
+        // pattern in lower case may change what such a class matches, so any pattern with one
+        // counts.
         SERVER_SECRETS.iter().chain([&PASSWORD]).any(|name| glob_matches(&pattern, name))
             || pattern.contains(&b'[')
     })

@@ -146,7 +146,8 @@ impl DryRun {
         let name =
             command.map_or(args.get(0).unwrap_or_default(), |command| command.name().as_bytes());
         let scope = scope_of(commands, command, args);
-        // SELECT does not depend on the current database, which the server may not have.
+        // SELECT does not depend on the current database, which the server may not have. So it is
+        // checked in database 0.
         let database = if name == b"select" { 0 } else { database };
         let request = login.dry_run(without_passwords(command, args).into_iter());
         Self { request, database, servers, command: shown(name), scope }
@@ -178,7 +179,9 @@ impl DryRun {
             match Value::decode(&reply).ok().flatten().map(|(value, _)| value) {
                 Some(Value::Simple(status)) if status == "OK" => {}
                 Some(Value::Bulk(text)) => return Err(Denial::of_server(&text)),
-                // Only the proxy has the command. Libraries send CLIENT SETINFO when they connect.
+                // The server does not know the command, so only the proxy has it, and no rule can
+                // allow it. It needs a user that may do everything. CLIENT SETINFO is exempt,
+                // because libraries send it when they connect.
                 Some(Value::Error(error)) if error.starts_with("ERR Command '") => {
                     if self.command != "client|setinfo" {
                         self.scope = UserScope::Everything;
@@ -289,6 +292,7 @@ pub(crate) fn required_scope(command: &Command, args: &Args<'_>) -> UserScope {
         {
             UserScope::Everything
         }
+        // A pattern of BY or GET reads keys that the arguments do not name.
         Policy::Sort if args.iter().skip(2).any(|arg| arg.contains(&b'*')) => UserScope::AllKeys,
         _ => UserScope::Limited,
     }

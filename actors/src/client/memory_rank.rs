@@ -2,7 +2,7 @@
 //!
 //! Pure.
 
-/// The sizes of one [`Holder`]: two per doubling.
+/// The number of size classes of one [`Holder`]: two per doubling of the bytes.
 const SIZES: u8 = 80;
 
 /// What closing a client would cost, from the highest cost to the lowest.
@@ -26,6 +26,7 @@ impl MemoryRank {
 
     pub(crate) fn new(holder: Holder, bytes: usize) -> Self {
         let doublings = bytes.max(2).ilog2();
+        // If the two highest bits are both set, the size is at least 1.5 times the power of two.
         let upper_half = u32::from(bytes >> (doublings - 1) == 3);
         let size = u8::try_from(2 * doublings + upper_half).unwrap_or(u8::MAX).min(SIZES - 1);
         Self(holder as u8 * SIZES + size)
@@ -43,6 +44,7 @@ impl MemoryRank {
     /// The fewest bytes of a client with this rank.
     pub(crate) fn bytes_min(self) -> usize {
         let size = self.0 % SIZES;
+        // The inverse of `new`: a power of two for an even class, 1.5 times that for an odd one.
         ((2 + usize::from(size % 2)) << (size / 2)) / 2
     }
 }

@@ -115,6 +115,7 @@ fn line(client: (u16, SocketAddr), command: Option<&Command>, args: &Args<'_>) -
     let mut line = String::with_capacity(64);
     let (database, peer) = client;
     let _ = write!(line, "+{}.{:06} [{database} {peer}]", now.as_secs(), now.subsec_micros());
+    // Only commands that can carry passwords are checked argument by argument.
     let secretive = command.filter(|command| command.hides_arguments());
     for (index, arg) in args.iter().enumerate() {
         if secretive.is_some_and(|command| is_secret(args, command, index)) {

@@ -21,7 +21,8 @@ use crate::message::conn_mode::TrackingId;
 use crate::server_state::primary_losses::PrimaryLosses;
 use crate::stats::client_load::Labelled;
 
-/// A client that has sent nothing for this long is idle. A new session costs less than one request per second.
+/// A client that has sent nothing for this long is idle, and its session may be suspended. Its next
+/// request then needs a new session, which is cheap if it happens at most this often.
 const IDLE_MS: u64 = 10_000;
 
 /// How long the session discards the input of a client after the last reply. If it closed the socket
@@ -117,7 +118,8 @@ pub(crate) struct ClientRecord {
     pub(crate) local: SocketAddr,
     pub(crate) connected_ms: u64,
     pub(crate) name: RefCell<Box<str>>,
-    /// Set by CLIENT SETINFO. Few clients have it, and each idle client needs a record.
+    /// Set by CLIENT SETINFO. Boxed to keep the record small: few clients have it, and each idle
+    /// client needs a record.
     pub(crate) library: RefCell<Option<Box<Library>>>,
     pub(crate) user: RefCell<Box<str>>,
     /// Set for an ACL user: see `logins.rs`.
@@ -155,7 +157,8 @@ pub(crate) struct ClientRecord {
     pub(crate) request_bytes: Cell<usize>,
     /// When the last reply arrived, or the first request after a pause.
     pub(crate) progress_ms: Cell<u64>,
-    /// Whether a command runs alone. It has time limits of its own.
+    /// Whether a command runs alone: no other request of the client is in flight beside it. Such a
+    /// command has time limits of its own, so the general limit for replies does not apply.
     pub(crate) runs_alone: Cell<bool>,
     /// Whether the command that runs alone is a blocking command that has got its connection to a server.
     pub(crate) is_blocked: Cell<bool>,
@@ -387,7 +390,8 @@ impl Labelled for ClientRecord {
         self.id
     }
 
-    /// No client can choose the labels in parentheses, because they contain spaces.
+    /// The labels in parentheses stand for a missing user or name. They contain spaces, which names
+    /// must not, so no client can choose them.
     fn with_labels(&self, use_labels: impl FnOnce(&str, &str)) {
         let user = self.user.borrow();
         let is_logged_in = self.unauthenticated_since_ms.get().is_none();

@@ -191,7 +191,7 @@ impl ReplyWindow {
         self.held.bytes.len() + self.segment_bytes
     }
 
-    /// The ticket of the next request.
+    /// The ticket of the next request. Ticket numbers wrap around.
     pub(crate) fn next_ticket(&self) -> Ticket {
         // Tickets stay distinct, because the window is much smaller than their range.
         #[expect(clippy::cast_possible_truncation, reason = "wrapping sequence number")]
@@ -258,6 +258,7 @@ impl ReplyWindow {
     pub(crate) fn stamp(&mut self, stamps: Stamps) {
         self.stamps = stamps;
         let oldest_us = self.entries.front().map_or(stamps.read_us, |entry| entry.tag.entered_us);
+        // The times wrap around, but their difference is right.
         self.recorder.set_oldest_age(stamps.read_us.wrapping_sub(oldest_us));
     }
 
@@ -367,7 +368,8 @@ impl ReplyWindow {
     /// Merges the reply to a request from the replies to its parts.
     pub(crate) fn plan_merge(&mut self, ticket: Ticket, merge: Merge) {
         if let Some(entry) = self.entry(ticket) {
-            // The router may split a request whose reply is expanded.
+            // `expand` may have planned a merge of one part before the router split the request.
+            // The new merge must still expand the values.
             let compressed = match &entry.state {
                 EntryState::Merging(earlier) => earlier.compressed,
                 _ => None,
@@ -480,6 +482,7 @@ impl ReplyWindow {
     }
 
     fn entry(&mut self, ticket: Ticket) -> Option<&mut Entry> {
+        // The distance from `head` is the index, also after the ticket numbers have wrapped around.
         let entry = self.entries.get_mut(ticket.number().wrapping_sub(self.head) as usize);
         debug_assert!(entry.is_some(), "S-2: a reply to a request that is not in the window");
         entry

@@ -133,7 +133,8 @@ impl RequestFailure {
         }
     }
 
-    /// Whether the request is known to have had no effect.
+    /// Whether the request is known to have had no effect. This is derived from the end of the
+    /// error text, so that it agrees with what the client is told.
     pub(crate) fn is_unexecuted(self) -> bool {
         let text = self.to_redis_client();
         text.ends_with("was not sent")
@@ -168,7 +169,8 @@ impl RequestFailure {
         Self::ALL.into_iter().find(|failure| failure.to_redis_client() == error)
     }
 
-    /// The sentence of the error, with the prefix of a Redis that has just restarted.
+    /// The error text with `LOADING` in place of its own prefix. A Redis that has just restarted
+    /// answers with this prefix.
     pub(crate) fn to_loading(self) -> String {
         let (_, sentence) = self.to_redis_client().split_once(' ').unwrap_or_default();
         format!("LOADING {sentence}")

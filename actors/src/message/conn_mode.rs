@@ -48,6 +48,7 @@ impl ConnMode {
             ReplyClass::Large => 1,
             ReplyClass::Bulk => 2,
         };
+        // Each database has two protocol versions, and each of those has three connections.
         3 * mode_index + class_index
     }
 

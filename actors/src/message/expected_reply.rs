@@ -41,7 +41,7 @@ const STEP_MASK: u8 = (1 << CLASS_SHIFT) - 1;
 const UNKNOWN: u8 = STEP_MASK;
 
 impl ExpectedReply {
-    /// The estimate of a session that has received no reply yet.
+    /// The estimate of a session that has received no reply yet: class `Medium`, size unknown.
     pub(crate) const FIRST: Self = Self((1 << CLASS_SHIFT) | UNKNOWN);
 
     /// Rounds the size down to a step. Small replies have the size 0.
@@ -109,7 +109,7 @@ impl FirstReplies {
     }
 }
 
-/// 2, 3, 4, 6, 8, 12, ... KB.
+/// The bytes of a step: 0 for step 0, then 2, 3, 4, 6, 8, 12, ... KB.
 fn bytes_of(step: u8) -> usize {
     match step.checked_sub(1) {
         Some(step) => (2 + usize::from(step & 1)) << (10 + (step >> 1)),
@@ -120,6 +120,7 @@ fn bytes_of(step: u8) -> usize {
 /// The largest step with at most this many bytes.
 fn step_of(bytes: usize) -> u8 {
     let Some(doublings) = (bytes / 2048).checked_ilog2() else { return 0 };
+    // If the two highest bits are both set, the size is at least 1.5 times the power of two.
     let is_upper_half = (bytes >> (10 + doublings)) == 3;
     let step = 2 * doublings + u32::from(is_upper_half) + 1;
     u8::try_from(step).unwrap_or(u8::MAX).min(UNKNOWN - 1)

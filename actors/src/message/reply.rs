@@ -37,7 +37,9 @@ pub(crate) use shared::Reader;
 use shared::Readers;
 pub use shared::SharedReply;
 
-/// A client that closes its connection sooner after a request, as `nc` does, never meant to wait for the reply.
+/// A client has only given up a request if it has waited this long before closing its connection.
+/// One that closes sooner, as `nc` does, never meant to wait for the reply, and still wants the
+/// request to be executed.
 const GIVE_UP_MS_MIN: u64 = 50;
 
 /// Identifies a request to its sender, as a wrapping sequence number.
@@ -265,6 +267,7 @@ impl ReplyTo {
     pub(crate) fn has_given_up(&self, since_ms: u64) -> bool {
         let Port::Queue(queue) = &*self.0 else { return false };
         let has_given_up = queue.left_ms.load(Ordering::Relaxed) >= since_ms + GIVE_UP_MS_MIN;
+        // The maximum is later than any `since_ms`, so all further calls return true.
         if has_given_up {
             queue.left_ms.store(u64::MAX, Ordering::Relaxed);
         }
@@ -317,7 +320,8 @@ impl ReplyReceiver {
         if let Some(queue) = self.queue()
             && now_ms >= read_ms + GIVE_UP_MS_MIN
         {
-            // Only the first call has the time at which the input has ended.
+            // Only the first call has the time at which the input has ended, so a value other than
+            // the initial 0 is kept.
             let _ = queue.left_ms.compare_exchange(0, now_ms, Ordering::Relaxed, Ordering::Relaxed);
         }
     }

@@ -35,7 +35,7 @@ pub(crate) struct ReturnedBatch {
     pub(crate) batch: ForwardBatch,
 }
 
-/// A request that concerns the next one, on the same connection.
+/// What a connection sends directly before the requests of a batch, because it affects them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Before {
     #[default]

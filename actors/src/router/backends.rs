@@ -62,6 +62,7 @@ impl Backend {
         let has_this_mode = |conn: &Conn| conn.status.target.mode.is_same_conn(mode);
         let index = self.tracking.iter().position(has_this_mode).unwrap_or(self.tracking.len());
         if index == self.tracking.len() {
+            // The mark of CLIENT CACHING belongs to one batch, not to the connection.
             let mode = ConnMode { is_marked: false, ..mode };
             self.tracking.push(open(Target { addr: self.addr.clone(), role: self.role, mode }));
         }
@@ -208,7 +209,8 @@ impl Backends {
         })
     }
 
-    /// Puts a token of a fence behind all requests to some backends.
+    /// Puts a token of a fence behind all requests to some backends. The fence resolves when every
+    /// connection has dropped its token, so that none of these requests is in flight any more.
     #[expect(clippy::disallowed_methods, reason = "BOUND: one fence per connection and fill")]
     pub(super) fn put_fence(&self, backends: &BTreeSet<BackendIndex>, token: &FenceToken) {
         for backend in backends {

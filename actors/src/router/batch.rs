@@ -26,7 +26,8 @@ pub(super) struct BatchContext {
     pub(super) new_parts: Vec<u8>,
     /// How to merge the replies of the requests that are split now.
     pub(super) merges: Vec<(Ticket, Merge)>,
-    /// The node of a cluster has only some keys of the slot.
+    /// Whether the request follows an ASK redirection. The node of the cluster is still importing
+    /// the slot, and only accepts the request after ASKING.
     pub(super) is_asking: bool,
     failed: Vec<(Ticket, u16, RequestFailure)>,
 }

@@ -1,5 +1,7 @@
 //! A fill: slots of the table get new assignments, in two phases. This is the part of one worker.
 //!
+//! A *round* is one such fill, from `PrepareFill` to its commit or abort. Its epoch identifies it.
+//!
 //! ```text
 //!          PrepareFill                   fence resolves            CommitFill
 //! routed ───────────────► held, fence put ───────────► prepared ────────────► routed as assigned
@@ -88,6 +90,8 @@ impl Handler<PrepareFill> for RouterActor {
             #[expect(clippy::disallowed_methods, reason = "BOUND: one per connection and round")]
             self.backends.conns().for_each(|conn| conn.addr.do_send(super::Tick));
         }
+        // If the table already has this epoch or a later one, nobody gets a token, and the message
+        // is answered at once.
         let (token, resolved) = FenceToken::new();
         if prepare.epoch > self.table.epoch() {
             // The abort of the previous round may not have arrived yet. Its slots are routed again
@@ -179,7 +183,8 @@ impl RouterActor {
         self.release();
         let needed = self.routes.backends().chain(redirect_targets(self)).collect();
         self.backends.retain(&needed);
-        // Another backend may get the index of a removed one.
+        // Outages are stored by backend index, and another backend may get the index of a removed
+        // one. So the outages of removed backends must be forgotten now.
         self.update_outages();
     }
 }

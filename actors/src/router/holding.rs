@@ -73,7 +73,8 @@ impl RouterActor {
 
     /// Routes all parked requests again. Those that must still wait are parked in the same order.
     pub(super) fn release(&mut self) {
-        // The clock may be old: no socket was read before.
+        // The worker's clock is a cached time, and no read of a socket has refreshed it on this
+        // path. The check of the lease needs the current time.
         self.worker.clock.refresh();
         self.check_lease();
         self.park_returned();
@@ -83,12 +84,14 @@ impl RouterActor {
         // decides for all its requests, so that a pipeline gets no gap.
         let mut has_given_up = HashMap::new();
         for Parked { session, since_ms, waiting, .. } in all.iter().rev() {
-            // A returned request has waited in its connection before.
+            // A returned request has waited in its connection before it was parked, so `since_ms`
+            // is too late. With 0, it counts as having waited long enough.
             let since_ms = if matches!(waiting, Waiting::Returned(_)) { 0 } else { *since_ms };
             has_given_up.entry(session.id()).or_insert_with(|| session.has_given_up(since_ms));
         }
         for Parked { session, mode, frame, waiting, since_ms } in all {
-            // Requests do not expire behind redirected ones that get replies.
+            // The request may wait behind redirected requests of its client. Its time limit
+            // restarts with each of their replies, so it does not expire while they make progress.
             let since_ms = since_ms.max(self.redirected.progress_ms(session.id()));
             let is_abandoned =
                 has_given_up.get(&session.id()) == Some(&true) && self.may_write(&waiting, &frame);
@@ -139,12 +142,12 @@ impl RouterActor {
             return;
         }
         let depends_on_others = self.has_leased_lock || self.is_lease_over;
-        let leased_ms = depends_on_others.then_some(milliseconds(LOCKED_WAIT_MAX));
+        let locked_wait_ms = depends_on_others.then_some(milliseconds(LOCKED_WAIT_MAX));
         let limit_ms = self
             .worker
             .settings
             .parked_ms_max(self.worker.shared.lease.has_end() && !depends_on_others);
-        let Some(mut limit_ms) = limit_ms.or(leased_ms) else { return };
+        let Some(mut limit_ms) = limit_ms.or(locked_wait_ms) else { return };
         if self.outages.is_any() {
             limit_ms += self.worker.shared.expected_primaries.longest_hold_ms();
         }

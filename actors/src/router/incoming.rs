@@ -28,6 +28,7 @@ impl ActorFuture<RouterActor> for TakeBatches {
         _ctx: &mut Context<RouterActor>,
         cx: &mut TaskContext<'_>,
     ) -> Poll<()> {
+        // This future never ends: it is polled again whenever a batch enters the queue.
         router.worker.io.batches.register(cx);
         take_batches(router);
         Poll::Pending
@@ -49,7 +50,7 @@ pub(super) fn take_batches(router: &mut RouterActor) {
 }
 
 fn route_batch(router: &mut RouterActor, batch: RouteBatch) {
-    router.turn = router.turn.wrapping_add(1);
+    router.replica_rotation = router.replica_rotation.wrapping_add(1);
     if let Some(weight) = router.load.take() {
         count_slots(&router.worker.counters, weight, &batch.requests);
     }
@@ -76,15 +77,15 @@ fn route_requests(router: &mut RouterActor, mut batch: RouteBatch) {
         router.make_room_for(&batch);
     }
     let mut context = BatchContext::new(batch.reply_to, batch.mode, batch.data);
-    let mut is_plain = is_direct(router);
+    let mut depends_on_slot_only = is_direct(router);
     for request in &mut batch.requests {
-        if is_plain && let Some(route) = direct_route(router, request) {
+        if depends_on_slot_only && let Some(route) = direct_route(router, request) {
             let backend = router.choose(route, context.mode, request.access);
             router.add_pending(backend, request.to_forward());
         } else {
             router
                 .route(&mut context, RouteRequest { fan_out: request.fan_out.take(), ..*request });
-            is_plain = is_direct(router);
+            depends_on_slot_only = is_direct(router);
         }
     }
     router.worker.io.spares.routed.put_from_batch(batch.requests);

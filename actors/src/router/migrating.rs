@@ -72,6 +72,7 @@ impl RouterActor {
             // The source executes requests for keys that it still has, so there is no single server.
             return batch.fail(request.ticket, 0, RequestFailure::MoveFailed);
         }
+        // Several keys of one slot need no split otherwise, so the session has not listed them.
         if is_split_by_key && request.fan_out.is_none() {
             let worker = &self.worker;
             let frame = request.frame(&batch.data);

@@ -55,6 +55,7 @@ struct Outage {
 pub(super) struct Outages {
     /// Each outage, also after its hold has ended.
     all: BTreeMap<BackendIndex, Outage>,
+    /// The primaries of `all` whose hold has not ended: new requests for them are parked.
     held: BTreeSet<BackendIndex>,
     /// A connection is within a hold, even if others still reach its primary.
     has_lost_conn: bool,
@@ -156,13 +157,16 @@ impl RouterActor {
         }
     }
 
-    /// Ends the holds for silent primaries before a batch would overfill the parking. A slow server must cause no new errors.
+    /// Ends the holds for silent primaries before a batch would overfill the parking. A silent
+    /// primary may only be slow and still answer the requests, whereas a full parking would refuse
+    /// them.
     #[cold]
     pub(super) fn make_room_for(&mut self, batch: &RouteBatch) {
         if self.parking.has_room(batch.requests.len(), batch.data.len()) {
             return;
         }
         for outage in self.outages.all.values_mut().filter(|one| one.cause == Cause::Silence) {
+            // A deadline in the past ends the hold. The outage stays, so no new hold begins.
             outage.end_ms = 0;
         }
         self.update_outages();

@@ -30,7 +30,8 @@ impl OwnWrites {
     pub(super) fn new(lag_max: Duration, now_ms: u64) -> Self {
         let lag_ms_max = u64::try_from(lag_max.as_millis()).unwrap_or(u64::MAX / 2);
         let mut writes = Self { lag_ms_max, written_ms: HashMap::new(), all_until_ms: 0 };
-        writes.clear(now_ms);
+        // Earlier writes were not recorded, so the replicas may lack any of them.
+        writes.assume_all_written(now_ms);
         writes
     }
 
@@ -42,7 +43,7 @@ impl OwnWrites {
         now_ms: u64,
     ) {
         if self.written_ms.len() >= WRITES_MAX {
-            self.clear(now_ms);
+            self.assume_all_written(now_ms);
         }
         self.written_ms.extend(slots.map(|slot| ((session, slot), now_ms)));
     }
@@ -60,7 +61,7 @@ impl OwnWrites {
     }
 
     /// Replaces the single entries by a time that covers them all.
-    fn clear(&mut self, now_ms: u64) {
+    fn assume_all_written(&mut self, now_ms: u64) {
         self.written_ms.clear();
         self.all_until_ms = now_ms.saturating_add(self.lag_ms_max);
     }

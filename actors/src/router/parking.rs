@@ -122,7 +122,9 @@ impl<S> Parking<S> {
         Ok(())
     }
 
-    /// Like [`Self::park`], but beyond the limits, which the requests for one lost primary may have reached (INVARIANT Z-2).
+    /// Like [`Self::park`], but with limits that are a quarter higher. The requests for one lost
+    /// primary may have filled the parking, and must not cause errors for other slots that a slot
+    /// update holds meanwhile (INVARIANT Z-2).
     pub(super) fn park_in_reserve(
         &mut self,
         session: usize,
@@ -138,7 +140,9 @@ impl<S> Parking<S> {
         Ok(())
     }
 
-    /// Adds a request before all others, or returns it if there is no room. It expires no later than they do.
+    /// Adds a request before all others, or returns it if there is no room. It gets the earlier of
+    /// its own time and that of the first entry, because [`Self::take_before`] stops at the first
+    /// entry that has not expired.
     pub(super) fn park_first(
         &mut self,
         session: usize,
@@ -185,8 +189,8 @@ impl<S> Parking<S> {
         let count = self.entries.iter().take_while(|parked| parked.since_ms < since_ms).count();
         let taken: Vec<_> = self.entries.drain(..count).collect();
         self.bytes -= taken.iter().map(|parked| parked.frame.len()).sum::<usize>();
-        let fanned_out = self.entries.iter().filter(|parked| parked.waiting.delays_others());
-        self.followers = fanned_out.map(|parked| id_of(&parked.session)).collect();
+        let delaying = self.entries.iter().filter(|parked| parked.waiting.delays_others());
+        self.followers = delaying.map(|parked| id_of(&parked.session)).collect();
         taken
     }
 

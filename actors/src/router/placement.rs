@@ -30,6 +30,7 @@ impl RouterActor {
     /// Fails the requests that have waited for pending rules, once their time has ended.
     pub(super) fn end_wait_for_rules(&mut self) {
         let end = &self.worker.servers.rules_wait_end_ms;
+        // An end of 0 marks a wait that has been ended here, so that this is done only once.
         if end.get().is_some_and(|end| end > 0) && !self.worker.waits_for_rules() {
             end.set(Some(0));
             self.release();
@@ -71,6 +72,7 @@ impl RouterActor {
                     Waiting::Returned(request) => request.is_script,
                     Waiting::Retry(_) => false,
                 };
+                // A request without keys that follows its database gets the slot of the empty key.
                 let Some(first) = worker
                     .commands
                     .request_keys(args)

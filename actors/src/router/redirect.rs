@@ -59,7 +59,8 @@ impl Handler<ReleaseParked> for RouterActor {
     }
 }
 
-/// Sends the next request of a client, after its redirected request has got its reply.
+/// Ends the request in flight of a client, which has got its reply, and sends the client's next
+/// redirected request.
 pub(super) fn end(router: &mut RouterActor, session: usize) {
     let Some(queue) = router.redirected.queues.get_mut(&session) else { return };
     if let Some(sent) = queue.in_flight.take() {
@@ -71,7 +72,8 @@ pub(super) fn end(router: &mut RouterActor, session: usize) {
     send_next(router, session);
 }
 
-/// Removes a queue without requests.
+/// Removes a queue without requests: at once if nothing is parked, otherwise with the next
+/// [`ReleaseParked`].
 #[expect(clippy::disallowed_methods, reason = "BOUND: one message at a time")]
 fn finish(router: &mut RouterActor, session: usize) {
     // A defect that the simulation must find.
@@ -198,7 +200,8 @@ fn send_next(router: &mut RouterActor, session: usize) {
     let routes = &router.routes;
     let has_moved = |refused: &Refused| {
         let slot = refused.request.slot;
-        // See `invalidate_untracked`.
+        // Requests of a client with tracking are sent one by one, because only then does `end` call
+        // `invalidate_untracked` for each of them.
         refused.mode.tracking.is_none()
             && matches!(routes.of_slot(slot), SlotRoute::Backends(_))
             && table.assignment(slot).primary != refused.owner
@@ -245,6 +248,7 @@ fn send_alone(router: &mut RouterActor, mut batch: BatchContext, refused: Refuse
     match redirection {
         _ if is_split => {}
         Some(redirection) => follow(router, &mut batch, request, &redirection),
+        // A count above 0 marks the request as the one in flight of its queue.
         None => router.retry(&mut batch, ForwardRequest { redirections: 1, ..request }),
     }
     router.finish(batch);

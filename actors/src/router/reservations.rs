@@ -56,7 +56,8 @@ struct Shared {
     slots: Vec<SlotId>,
     server: BackendAddr,
     recall: Arc<Level<Recall>>,
-    /// Dropped with the last reference.
+    /// The fence tokens of the rounds that wait for this reservation. They are dropped with it,
+    /// which lets these rounds continue.
     tokens: Mutex<Vec<FenceToken>>,
 }
 
@@ -88,8 +89,8 @@ impl Reservation {
         self.shared.recall.get() != Recall::None
     }
 
-    /// Whether the slot migrates to the server. Only keys of requests on shared connections have moved
-    /// there already.
+    /// Whether any reserved slot migrates to the server. If so, keys of the holder may still be on
+    /// the source, because its requests do not pass the migrator.
     pub(crate) fn is_migrating(&self) -> bool {
         !self.migrating.is_empty()
     }
@@ -120,6 +121,7 @@ impl Reservations {
     fn add(&mut self, slots: Vec<SlotId>, server: BackendAddr) -> Arc<Shared> {
         if self.list.len() >= self.len_max {
             self.list.retain(|shared| shared.strong_count() > 0);
+            // The list must double before the next cleanup, so the cost per entry stays constant.
             self.len_max = 16 + 2 * self.list.len();
         }
         let shared =
@@ -185,7 +187,8 @@ impl Handler<ReserveSlots> for RouterActor {
         for slot in &slots {
             let migrating = match self.routes.of_slot(*slot) {
                 SlotRoute::Held => return Err(RequestFailure::SlotHeld),
-                // A blocked command continues when the change of the rules has ended.
+                // Pending rules would give the key another server. `SlotHeld` makes a blocked
+                // command wait and continue when the change of the rules has ended.
                 SlotRoute::Offline if *slot == SlotId::UNPLACED => {
                     return Err(RequestFailure::SlotHeld);
                 }

@@ -51,7 +51,8 @@ impl RouterActor {
             None => self.retry_route_of_slots(std::iter::once(request.slot)),
         };
         match route {
-            // A part of a request is not split again.
+            // The migrator would need one request per key. But this may be a part of a request
+            // already, and parts are not split again.
             RetryRoute::Migrator(route) if keys.is_some() && self.routes.is_split_by_key(route) => {
                 RetryRoute::Fail(RequestFailure::SlotsParted)
             }

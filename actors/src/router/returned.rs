@@ -43,6 +43,8 @@ impl RouterActor {
                     waiting: Waiting::Returned(request),
                     since_ms: self.worker.clock.now_ms(),
                 };
+                // Later requests for a migrating slot may already be in the migrator, so this one
+                // could not keep its place before them.
                 if self.table.assignment(request.slot).is_migrating()
                     || self.parking.park_first(reply_to.id(), parked).is_err()
                 {
@@ -56,6 +58,10 @@ impl RouterActor {
 
     /// Adds a returned request to those pending for its primary, parks it again, or fails it. It is the only one of its batch.
     pub(super) fn route_returned(&mut self, batch: &mut BatchContext, request: ForwardRequest) {
+        debug_assert!(
+            request.start == 0 && !request.is_in_parts,
+            "R-2: the keys are read from the data of the batch, which must be this request alone"
+        );
         let route = if self.parking.must_follow(batch.reply_to.id()) {
             RetryRoute::Wait
         } else {

@@ -37,7 +37,9 @@ pub(super) enum SlotRoute {
     Offline,
 }
 
+/// The entry of `Routes::by_slot` for a slot without a primary.
 const OFFLINE: u16 = u16::MAX;
+/// The entry of `Routes::by_slot` for a held slot.
 const HELD: u16 = u16::MAX - 1;
 
 /// A bit that is set in the entry of a migrating slot.
@@ -66,6 +68,8 @@ struct Route {
 
 #[derive(Debug)]
 pub(super) struct Routes {
+    /// For each slot: `OFFLINE`, `HELD`, or an index into `routes`, with the bit `MIGRATING` if the
+    /// slot migrates.
     by_slot: Box<[u16]>,
     routes: Vec<Route>,
 }
@@ -139,6 +143,8 @@ impl Routes {
     pub(super) fn have_backends(&self, slots: impl Iterator<Item = SlotId>) -> bool {
         let route = |slot: SlotId| self.by_slot.get(slot.index()).copied().unwrap_or(OFFLINE);
         const { assert!(HELD & OFFLINE & MIGRATING != 0, "held and offline slots have this bit") };
+        // All three kinds of entries have the bit `MIGRATING`, so one test of the combined entries
+        // finds any of them, without a branch per slot.
         slots.fold(0, |all, slot| all | route(slot)) & MIGRATING == 0
     }
 

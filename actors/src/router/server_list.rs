@@ -33,7 +33,8 @@ impl Handler<QueryServers> for RouterActor {
 pub(super) fn publish_table(router: &mut RouterActor) {
     let worker = &router.worker;
     let table = &router.table;
-    // With other rules, keys have moved.
+    // The rules are a part of the digest: with other rules, keys may be on other servers even if
+    // all slots have stayed.
     let rules = String::from_iter(table.rules().rules.iter().map(|rule| format!("{rule} ")));
     let servers = ServerList::new(table.epoch(), Layout::of_table(table), rules.as_bytes());
     if servers.digest != router.server_list.digest {
@@ -41,6 +42,7 @@ pub(super) fn publish_table(router: &mut RouterActor) {
     }
     router.server_list = servers;
     worker.servers.placement.replace(table.placement());
+    // While rules are pending, the wait for them keeps the deadline that it got first.
     let wait_end_ms = || worker.clock.now_ms() + u64::from(table.rules().wait_ms.unwrap_or(0));
     worker
         .servers
@@ -55,6 +57,7 @@ pub(super) fn publish_table(router: &mut RouterActor) {
     worker.servers.slot_owners.set_layout(router.server_list.layout.clone());
     let with_slots = router.server_list.all();
     worker.shared.placement.set_several_servers(with_slots.len() > 1);
-    // ORDER: the subscribers use the owners of the slots.
+    // ORDER: this wakes the subscribers, which then read the owners of the slots. So it comes after
+    // the owners are set.
     worker.servers.with_slots.send_replace(with_slots);
 }

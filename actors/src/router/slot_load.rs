@@ -53,7 +53,8 @@ impl SlotLoad {
     pub(super) fn tick(&mut self) {
         let distance = (self.seen / BATCHES_PER_TICK).max(1);
         self.seen = 0;
-        // After a peak, the next counted batch could be far away.
+        // After a peak, the next counted batch was chosen with the large old distance, and could be
+        // far away. So it is chosen again.
         if std::mem::replace(&mut self.distance, distance) > distance {
             self.choose_next();
         }
@@ -61,6 +62,7 @@ impl SlotLoad {
 
     fn choose_next(&mut self) {
         self.weight = self.distance;
+        // The mean of this range is `distance`.
         self.left = fastrand::u32(1..2 * self.distance);
     }
 }

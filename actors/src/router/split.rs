@@ -35,6 +35,8 @@ impl RouterActor {
         if keys.keys() > KEYS_SPLIT_MAX && keys.slots().any(is_split_by_key) {
             return batch.fail(request.ticket, 0, RequestFailure::TooManyKeys);
         }
+        // Keys with the same number form one part. Numbers from `ROUTES_MAX` on cannot be mistaken
+        // for a route.
         let destination_of = |place, slot| match routes.of_slot(slot) {
             SlotRoute::Migrating(route) if routes.is_split_by_key(route) => ROUTES_MAX + place,
             // A node of a Redis Cluster refuses requests with several slots.

@@ -35,7 +35,8 @@ impl Handler<TrackingChanged> for RouterActor {
     }
 }
 
-/// Opens the connections to new servers for clients that receive all changes.
+/// Opens the connections to new servers for clients that track with BCAST. A server reports changes
+/// only on such a connection, and the client may never send it a request that would open one.
 pub(super) fn connect_broadcasting(router: &mut RouterActor) {
     for mode in router.worker.tracking.broadcast_modes() {
         for addr in router.server_list.all() {

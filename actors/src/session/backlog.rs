@@ -21,6 +21,7 @@ use tokio_util::io::poll_read_buf;
 use super::{Phase, SessionActor};
 use crate::message::client_error::CloseReason;
 
+/// How long a client must have read no reply before the session begins to keep its input.
 const PATIENCE: Duration = Duration::from_millis(100);
 const CHUNK_BYTES: usize = 64 * 1024;
 /// The most reads before the other clients of the worker continue.
@@ -86,10 +87,11 @@ impl Backlog {
 pub(super) fn fill(session: &mut SessionActor, cx: &mut Context<'_>) -> Result<(), CloseReason> {
     let record = &session.client.record;
     let replies = session.output_bytes();
-    // The next process has the socket of a subscriber that leaves.
-    let is_shared = session.phase == Phase::Replicating
+    // Somebody else reads this socket: the link of a replica, or the next process, which already
+    // has the socket of a subscriber that leaves.
+    let has_other_reader = session.phase == Phase::Replicating
         || (session.phase == Phase::Leaving && record.topics.get().is_any());
-    if session.may_enter() || is_shared || !session.client.is_authenticated() {
+    if session.may_enter() || has_other_reader || !session.client.is_authenticated() {
         return Ok(());
     }
     let progress_ms = record.write_ms.get();
@@ -117,7 +119,8 @@ pub(super) fn fill(session: &mut SessionActor, cx: &mut Context<'_>) -> Result<(
             kept.chunks.push_back(chunk);
         }
         match read {
-            // The socket reports the end of the input again after the last request.
+            // The end of the input need not be stored: the socket reports it again when the session
+            // has taken the kept requests.
             Poll::Pending | Poll::Ready(Ok(0)) => return Ok(()),
             Poll::Ready(Ok(count)) => kept.bytes += count,
             Poll::Ready(Err(_)) => return Err(CloseReason::ByClient),
@@ -126,7 +129,9 @@ pub(super) fn fill(session: &mut SessionActor, cx: &mut Context<'_>) -> Result<(
             return Err(CloseReason::OutputLimit);
         }
         if kept.chunks.back().is_some_and(|last| last.len() == last.capacity()) {
-            // A long pipeline may need more than `session_send_timeout`. A few bytes are no progress.
+            // Writing a long pipeline may take more than `session_send_timeout`, so each full chunk
+            // restarts that limit. A few bytes do not, or a client could keep its unread replies in
+            // memory forever.
             kept.progress_ms = session.worker.clock.now_ms();
             record.write_ms.set(kept.progress_ms);
         }

@@ -79,6 +79,7 @@ pub(super) fn classify(session: &mut SessionActor, batch: &mut Batch) {
     }
 }
 
+/// Handles a session whose window is full, or that has exceeded the shared window before.
 #[inline(never)]
 fn classify_deep(session: &mut SessionActor, batch: &mut Batch) {
     if session.window.is_below(SHARED_LIMITS) {
@@ -108,7 +109,8 @@ fn begin_change(session: &mut SessionActor, batch: &mut Batch, class: ReplyClass
     let mut bulk = Bulk { class, is_changing: true, patience: None, shallow_bursts: 0 };
     let mut limits = session.worker.settings.window_limits();
     if session.worker.servers.bulk_conns.are_ready(class) {
-        // A script may only be known to be loaded for the shared connection.
+        // The proxy tracks loaded scripts per connection. A script of this batch was checked for
+        // the shared connection, so the batch must stay there.
         let has_script = batch.requests.iter().any(|request| request.is_script);
         if batch.requests.len() == session.window.len() && !has_script {
             for request in &mut batch.requests {
@@ -128,6 +130,7 @@ fn begin_change(session: &mut SessionActor, batch: &mut Batch, class: ReplyClass
 /// Chooses the connection for the next burst of a session that has a [`Bulk`]. No request may be in flight.
 #[inline(never)]
 pub(super) fn begin_burst(session: &mut SessionActor) {
+    debug_assert!(session.window.is_empty(), "X-1: a request in flight could be overtaken");
     let Some(bulk) = &mut session.bulk else { return };
     if bulk.shallow_bursts == SHALLOW_BURSTS_MAX {
         session.bulk = None;

@@ -215,6 +215,7 @@ impl ClientState {
         worker: &Worker,
         logins: &Rc<Logins>,
     ) -> bool {
+        // A client that logs in again as the same user adds no connection for that user.
         let is_limited = is_limited && self.record.login().is_none_or(|old| old.user != login.user);
         login.connection =
             worker.shared.users.accounts.connect(&login.user, &worker.settings.config, is_limited);
@@ -312,7 +313,8 @@ impl ClientState {
         self.reply_mode != ReplyMode::On
     }
 
-    /// Makes the current request the next one again.
+    /// Undoes [`Self::begin_request`] for a request that will be processed again, so that its reply
+    /// is still skipped then.
     pub(super) fn repeat_request(&mut self) {
         if self.reply_mode == ReplyMode::SkipCurrent {
             self.reply_mode = ReplyMode::SkipNext;

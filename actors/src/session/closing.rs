@@ -45,7 +45,8 @@ pub(super) fn close_later(session: &mut SessionActor, reason: CloseReason) -> bo
     if !is_running && !may_be_unsent && !has_open_replies {
         return false;
     }
-    // The supervisor closes the client after this time.
+    // The supervisor closes the client shortly after the time in `lingering_ms`, so a time in the
+    // future serves as the deadline.
     let may_read =
         has_open_replies || (reason == CloseReason::ByClient && session.input.is_half_closed);
     let limit_ms = if may_read { LAST_REPLY_TIMEOUT_MS } else { UNBLOCK_TIMEOUT_MS };
@@ -57,15 +58,17 @@ pub(super) fn close_later(session: &mut SessionActor, reason: CloseReason) -> bo
 /// Closes a client because a new one needs its place.
 pub(super) fn give_place(session: &mut SessionActor, ctx: &mut Context<SessionActor>) {
     let record = &session.client.record;
-    // The blocking command of the client may have reached a server since the supervisor has looked.
+    // The blocking command of the client may have reached a server since the supervisor has chosen
+    // this client. Closing at once could then lose an element that the server has taken.
     if record.is_blocked.get()
         && !record.has_left.get()
         && close_later(session, CloseReason::Displaced)
     {
         return;
     }
-    // INVARIANT R-8 decides about the requests of a client that has left. A client that has turned its
-    // replies off repeats no request.
+    // The client will probably repeat its unanswered requests, so the held ones are given up. There
+    // are two exceptions: INVARIANT R-8 decides about the requests of a client that has left, and a
+    // client that has turned its replies off repeats no request.
     if !session.client.record.has_left.get() && !session.window.is_muted() {
         session.client.replies.give_up();
     }

@@ -7,8 +7,9 @@
 //! A handler writes its reply, or calls [`Call::ask`] if other actors have the answer. It does not
 //! access the socket: [`Effects`] contain the changes to the connection.
 //!
-//! Commands for which [`LocalCommand::runs_alone`] is true send requests to servers themselves, with
-//! [`Call::servers`]. Their replies are deferred, and the client's other requests wait for them.
+//! Commands for which [`LocalCommand::runs_alone`] is true send requests to servers themselves,
+//! with [`Call::servers`]. Their replies are deferred. They *run alone*: they wait for the replies
+//! to the client's earlier requests, and its later requests wait for them.
 //!
 //! Bounds: one deferred reply per request, and each request takes room in the window. Queries to
 //! other actors have a deadline, [`ANSWER_TIMEOUT`].

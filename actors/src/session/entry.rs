@@ -129,7 +129,7 @@ struct Request<'r> {
     sent: Range<usize>,
     args: Args<'r>,
     planned: Planned<'r>,
-    /// Why the request would fail with several servers.
+    /// Why the request would fail with several servers, if it only works because there is one.
     unready: Option<Reason>,
     /// Whether the request becomes part of a transaction.
     is_queued: bool,
@@ -155,6 +155,7 @@ fn enter(
     let planned = session
         .worker
         .with_slots(session.client.next_database(), |slots| commands.plan_in(&args, slots));
+    // Remembers the command, so that later requests with it can use the fast path.
     if matches!(planned.plan, Plan::Forward { .. }) && may_skip_stages(session) {
         session.worker.forwarded.add(commands, request, spans);
     }

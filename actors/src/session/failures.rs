@@ -60,14 +60,14 @@ enum Kind {
     /// The request must not be sent again: a write whose other parts may have been executed, or WAIT, which
     /// on a new connection would confirm nothing. Also a scan, whose cursor would skip elements on another
     /// server, and a request whose reply the client does not read.
-    Final,
+    Unrepeatable,
 }
 
 impl Kind {
     fn of_command(command: Option<&Command>) -> Self {
         match command {
-            Some(command) if matches!(command.name(), "wait" | "waitaof") => Self::Final,
-            Some(command) if KEY_SCANS.contains(&command.name()) => Self::Final,
+            Some(command) if matches!(command.name(), "wait" | "waitaof") => Self::Unrepeatable,
+            Some(command) if KEY_SCANS.contains(&command.name()) => Self::Unrepeatable,
             _ if !may_write(command) => Self::Read,
             Some(command)
                 if command.policy() == Policy::Blocking || POPS.contains(&command.name()) =>
@@ -79,10 +79,10 @@ impl Kind {
     }
 
     fn of_request(session: &SessionActor, ticket: Ticket) -> Self {
-        let Some(request) = session.window.awaited(ticket) else { return Self::Final };
+        let Some(request) = session.window.awaited(ticket) else { return Self::Unrepeatable };
         let command = request.command.and_then(|id| session.worker.commands.get(id));
         match Self::of_command(command) {
-            Self::Write if request.is_split => Self::Final,
+            Self::Write if request.is_split => Self::Unrepeatable,
             kind => kind,
         }
     }
@@ -93,8 +93,8 @@ impl Kind {
 }
 
 /// The answer with `server_failures = "disconnect"`, for a request that is alone in its pipeline.
-fn answer_of_restart(failure: RequestFailure, kind: Kind) -> Answer {
-    if !failure.is_outage() || kind == Kind::Final {
+fn answer_in_disconnect_mode(failure: RequestFailure, kind: Kind) -> Answer {
+    if !failure.is_outage() || kind == Kind::Unrepeatable {
         Answer::Error
     } else if failure.is_unexecuted() || kind == Kind::Read {
         Answer::Loading
@@ -120,7 +120,8 @@ pub(super) fn settle_all(
     }
 
     if all().any(|(ticket, _, failure)| answer(session, *ticket, *failure) == Answer::Close) {
-        // The failed reads before the write get no error either.
+        // The client is closed at the first failed request, so the failed reads before the write
+        // get no error either.
         all().for_each(|(ticket, ..)| close_at(session, *ticket));
     }
 
@@ -161,7 +162,8 @@ pub(super) fn check_error(
     ticket: Ticket,
     mut error: Vec<u8>,
 ) -> Vec<u8> {
-    // INVARIANT V-6 also holds for the LOADING of a server.
+    // INVARIANT V-6 also holds for the LOADING of a server. So it is treated as a request that was
+    // not sent, and the checks below decide whether the client may see LOADING.
     if state_error(&error) == Some("LOADING") && session.worker.shared.disconnects_on_failure() {
         error = format!("-{}\r\n", RequestFailure::BackendDown).into_bytes();
     }
@@ -193,7 +195,7 @@ fn note_failure(session: &mut SessionActor, ticket: Ticket, failure: RequestFail
 }
 
 fn answer(session: &SessionActor, ticket: Ticket, failure: RequestFailure) -> Answer {
-    let wanted = answer_of_restart(failure, Kind::of_request(session, ticket));
+    let wanted = answer_in_disconnect_mode(failure, Kind::of_request(session, ticket));
     if session.worker.shared.disconnects_on_failure()
         && is_allowed(session, ticket, failure, wanted)
     {
@@ -210,6 +212,8 @@ fn is_allowed(
     failure: RequestFailure,
     answer: Answer,
 ) -> bool {
+    // The failed request itself is among the writes of the pipeline, unless `note_failure` has
+    // removed it.
     let is_counted = Kind::of_request(session, ticket).is_write() && !failure.is_unexecuted();
     let has_other_writes = session.pipeline.writes() > u32::from(is_counted);
     match answer {
@@ -232,7 +236,7 @@ fn report_error(session: &SessionActor, ticket: Ticket, failure: RequestFailure)
     if session.client.blocking.is_some()
         && worker.commands.dialect() == Dialect::Redis
         && !worker.shared.disconnects_on_failure()
-        && answer_of_restart(failure, Kind::of_request(session, ticket)) != Answer::Error
+        && answer_in_disconnect_mode(failure, Kind::of_request(session, ticket)) != Answer::Error
     {
         worker.shared.queue_errors.note(&worker.log, failure);
     }
@@ -258,8 +262,12 @@ mod tests {
             (RequestFailure::ReadOnly, [Error, Error, Error]),
         ] {
             let kinds = [Kind::Read, Kind::Pop, Kind::Write];
-            assert_eq!(kinds.map(|kind| answer_of_restart(failure, kind)), answers, "{failure}");
-            assert_eq!(answer_of_restart(failure, Kind::Final), Error, "{failure}");
+            assert_eq!(
+                kinds.map(|kind| answer_in_disconnect_mode(failure, kind)),
+                answers,
+                "{failure}"
+            );
+            assert_eq!(answer_in_disconnect_mode(failure, Kind::Unrepeatable), Error, "{failure}");
         }
     }
 

@@ -58,7 +58,7 @@ pub(super) struct Successor {
     /// Set after the client has been sent to the receiver as a subscriber.
     subscriber: Option<SentSubscriber>,
     /// Ends when a TLS client is old enough to be closed.
-    youth: Option<Pin<Box<Sleep>>>,
+    min_age_timer: Option<Pin<Box<Sleep>>>,
 }
 
 /// A TLS client is not closed before this age. Libraries report an error instead of connecting
@@ -84,7 +84,7 @@ impl Handler<HandOver> for SessionActor {
     fn handle(&mut self, order: HandOver, _ctx: &mut Self::Context) {
         // The session continues with `advance` after this message.
         self.successor =
-            Some(Box::new(Successor { receiver: order.0, subscriber: None, youth: None }));
+            Some(Box::new(Successor { receiver: order.0, subscriber: None, min_age_timer: None }));
     }
 }
 
@@ -100,7 +100,8 @@ pub(super) fn advance(
         session.successor = Some(successor);
         return Ok(());
     }
-    // An ACL user with a long pipeline always waits for a check. The new process repeats the check.
+    // An ACL user with a long pipeline always waits for a check of permissions, and would never be
+    // found in the phase `Open`. It may leave anyway, because the new process repeats the check.
     let is_checking = session.phase == Phase::Holding && session.cancellable.is_none();
     if (session.phase == Phase::Open || is_checking) && may_hand_over(session, &successor.receiver)
     {
@@ -124,13 +125,14 @@ pub(super) fn advance(
     left
 }
 
+/// Closes a TLS client, which cannot be handed over, when it is old enough and has nothing pending.
 fn close_between_requests(
     session: &mut SessionActor,
     successor: &mut Successor,
     cx: &mut TaskContext<'_>,
 ) {
     let age_ms = session.worker.clock.now_ms().saturating_sub(session.client.record.connected_ms);
-    let youth = successor.youth.get_or_insert_with(|| {
+    let min_age_timer = successor.min_age_timer.get_or_insert_with(|| {
         Box::pin(sleep(Duration::from_millis(TLS_AGE_MIN_MS.saturating_sub(age_ms))))
     });
     let is_between = session.phase == Phase::Open
@@ -139,7 +141,7 @@ fn close_between_requests(
         && session.input.stalled.is_empty()
         && session.input.backlog.bytes() == 0
         && session.input.partial.is_empty();
-    if youth.as_mut().poll(cx).is_ready() && is_between && !is_bound(session) {
+    if min_age_timer.as_mut().poll(cx).is_ready() && is_between && !is_bound(session) {
         session.drain(CloseReason::Shutdown);
         cx.waker().wake_by_ref();
     }
@@ -161,6 +163,7 @@ fn restore_withdrawn(session: &mut SessionActor) {
 
 /// The client with a second descriptor of its socket.
 fn handed(session: &SessionActor) -> Result<HandedClient, CloseReason> {
+    debug_assert!(session.window.is_empty(), "the reply to a request in flight would be lost");
     let socket = socket::duplicate(&session.io).map_err(|error| {
         warn!(session.worker.log, "a client was not handed over to the new process";
             "session" => session.client.record.id, "error" => %error);
@@ -269,7 +272,8 @@ impl SessionActor {
         let now_ms = self.worker.clock.now_ms();
         self.client.restore(&state, &self.worker.settings, now_ms);
         if self.worker.settings.default_user().is_some() && state.is_authenticated {
-            // There is no user of the proxy any more.
+            // The old process had authenticated the client as the user of the proxy. Here the ACL
+            // user `default` takes that place, so the client is treated like a new one.
             self.client.set_authenticated(false, now_ms);
             self.client.log_in_without_password(None, &self.worker, &self.links.logins);
         }
@@ -333,7 +337,8 @@ impl ClientState {
         self.set_authenticated(state.is_authenticated, now_ms);
         self.restore_replies(state.replies);
         self.record.unconfirmed_since.set(PrimaryLosses::mark_of(state.writes));
-        // The old process knew what the client has written.
+        // Only the old process knew which slots the client has written recently. So with
+        // `own-writes`, all its reads go to primaries for a while.
         self.update_primary_reads(settings, now_ms);
     }
 }

@@ -133,13 +133,14 @@ pub(super) fn count_key(
     if all.len() < MEASURED_MAX {
         all.push(new);
     } else if let Some(old) = all.get_mut(fastrand::usize(..2 * MEASURED_MAX)) {
-        // Replaces a random entry, because the end of a long pipeline would otherwise never be measured.
+        // Replaces a random entry with a chance of one half: the index is beyond the list
+        // otherwise. Without replacing, the end of a long pipeline would never be measured.
         *old = new;
     }
 }
 
 fn hit(command: Option<&Command>, slot: SlotId) -> Hit {
-    // A pattern needs no call, unlike `==`.
+    // `matches!` compiles to a plain comparison, whereas `==` on a `Policy` would call a function.
     let is_read = command.is_some_and(|command| {
         command.access() == Access::Read || matches!(command.policy(), WATCH)
     });
@@ -153,7 +154,8 @@ fn hit(command: Option<&Command>, slot: SlotId) -> Hit {
 pub(super) fn measure(session: &mut SessionActor, replies: &[ReplySpan], stamps: Stamps) {
     let Some(first) = replies.first() else { return };
     let place = |ticket: Ticket| ticket.number().wrapping_sub(first.ticket.number());
-    // The requests of a batch have run one after the other.
+    // The requests of a batch have run one after the other, so each gets an equal share of this
+    // time.
     let batch_us = u64::from(stamps.read_us.wrapping_sub(stamps.written_us));
     let window = &session.window;
     let mut sampler = session.worker.stats.sampler.borrow_mut();
@@ -165,7 +167,8 @@ pub(super) fn measure(session: &mut SessionActor, replies: &[ReplySpan], stamps:
             measured.cost.bytes += u64::from(reply.len);
             if reply.piece != Piece::More {
                 measured.cost.server_us += share(batch_us, replies.len() as u64);
-                // A request with several keys may have several parts.
+                // A request with several keys may have several parts, so it is only complete when
+                // it has left the window.
                 is_complete |= measured.keys == 1;
             }
         }

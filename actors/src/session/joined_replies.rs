@@ -8,7 +8,7 @@ use std::task::Context;
 
 use crate::io::{DelayId, WriteTimer};
 
-/// With more bytes, another write is not worth waiting for.
+/// From this size on, replies are written at once: saving one write is no longer worth a delay.
 const WAITING_BYTES_MAX: usize = 16 * 1024;
 
 /// The replies in the output of a session that wait for others.

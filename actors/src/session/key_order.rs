@@ -31,6 +31,9 @@ impl KeysInFlight {
         self.0.hasher().hash_one(keys)
     }
 
+    /// Whether a request with these keys could be executed before an earlier one that shares a key.
+    /// An earlier request with exactly the same keys only counts if `is_strict`, because a node
+    /// with a part of the keys refuses both. Also true if no more keys can be tracked.
     fn may_be_overtaken_by(&self, keys: &[&[u8]], is_strict: bool) -> bool {
         let mut earlier = keys.iter().filter_map(|key| self.0.get(&self.0.hasher().hash_one(key)));
         let all = self.hash_of_all(keys);

@@ -79,6 +79,8 @@ impl LargeRequests {
 
     /// The space for the rest of a request. There are at most two steps, so at most the first megabyte is copied.
     fn room(&self, received: usize, missing: usize) -> usize {
+        // The announced size is only believed if the client has shown that it sends so much.
+        // Otherwise a short header could reserve a lot of memory.
         let is_trusted = received >= RESERVED_BYTES_MAX || missing / 2 <= self.last_bytes as usize;
         let room = if is_trusted { missing } else { missing.min(RESERVED_BYTES_MAX - received) };
         room + READ_AHEAD_BYTES
@@ -113,7 +115,8 @@ fn large_incomplete(data: &[u8], limits: RequestLimits) -> Option<(usize, usize)
         let rest = data.get(start..).filter(|rest| rest.len() > LARGE_REQUEST_BYTES)?;
         match framer.next(rest, &mut spans) {
             Ok(Framed::Request { len }) => {
-                // A pipeline of small requests must not be framed twice.
+                // The session frames these requests again later. To avoid that double work for a
+                // pipeline of small requests, stop unless the data seems to end in a large one.
                 if len <= LARGE_REQUEST_BYTES && !is_end_checked {
                     if !may_end_in_large(rest) {
                         return None;

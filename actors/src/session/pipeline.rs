@@ -15,6 +15,7 @@ use super::SessionActor;
 /// A piece of this size is long. Of two consecutive pieces of redis-py, one has at least 6000 bytes.
 const LONG_PIECE_BYTES: usize = 4096;
 
+/// Pieces that are at least this far apart never belong to one pipeline.
 const PAUSE_MS: u64 = 100;
 
 /// The current pipeline of a client.

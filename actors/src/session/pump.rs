@@ -77,12 +77,14 @@ impl ActorFuture<SessionActor> for Pump {
                     return Poll::Ready(());
                 }
             }
-            // Messages that were added in the meantime may not have woken the session.
+            // The queue only wakes the session for a message that finds it empty. So messages that
+            // were added in the meantime may not have woken the session.
             if session.client.replies.len() > 0 {
                 cx.waker().wake_by_ref();
             }
         }
         if let Err(reason) = session.pump(cx) {
+            // `ByClient` is the initial value. Any other reason was set earlier, and is kept.
             if session.close_reason == CloseReason::ByClient {
                 session.close_reason = reason;
             }
@@ -150,7 +152,8 @@ impl SessionActor {
         }
         let is_expanding = waits_for_client(&self.window);
         if is_expanding {
-            // The time limit for replies does not apply.
+            // The next reply has arrived and only waits for the client to read. So the time limit
+            // for replies must not expire.
             self.client.record.progress_ms.set(self.worker.clock.now_ms());
         }
         match flushed {
@@ -198,7 +201,8 @@ impl SessionActor {
             }
             if !self.input.stalled.is_empty() {
                 let data = std::mem::take(&mut self.input.stalled);
-                // INVARIANT R-8.
+                // INVARIANT R-8: if the client has left and given up a held request, its later
+                // requests are dropped, too.
                 if !(self.input.is_half_closed && self.client.replies.is_given_up()) {
                     self.take_requests(data);
                 }
@@ -272,7 +276,8 @@ impl SessionActor {
     #[cold]
     fn note_left(&self) {
         self.client.record.has_left.set(true);
-        // INVARIANT R-8. A client that awaits no reply has given up nothing, and will not repeat its writes.
+        // INVARIANT R-8. A client that awaits no reply has given up nothing, and will not repeat
+        // its writes. So its end is not noted, and its held writes are still sent.
         let is_input_muted = self.input.stalled.is_empty() || self.client.is_muted();
         if self.window.is_muted() && is_input_muted {
             return;

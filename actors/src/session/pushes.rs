@@ -116,6 +116,8 @@ impl Pushes {
     pub(super) fn write(&mut self, protocol: Protocol, out: &mut OutBuffer) {
         let Some(messages) = &mut self.0 else { return };
         for message in messages.waiting.drain(..) {
+            // A line for MONITOR starts with `+`, and is the same in both versions. For RESP3,
+            // other messages get `>` in place of the `*` of their array.
             match protocol {
                 _ if message.starts_with(b"+") => out.push(&message),
                 Protocol::Resp2 => out.push(&message),

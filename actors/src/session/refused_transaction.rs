@@ -45,7 +45,7 @@ impl RefusedTransaction {
         self.active_ms.is_some()
     }
 
-    /// Begins a transaction if the refused request is a valid MULTI.
+    /// Begins to refuse a transaction if the refused request is a valid MULTI.
     pub(super) fn note_refused(&mut self, planned: &Planned<'_>, now_ms: u64) {
         let is_multi = planned.command.is_some_and(|command| command.name() == "multi");
         if is_multi && !matches!(planned.plan, Plan::Reject(Rejection::WrongArity { .. })) {

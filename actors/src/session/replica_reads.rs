@@ -17,8 +17,9 @@ use super::entry::state::ReadsInFlight;
 /// The most slots of a client's reads that are tracked.
 const READS_MAX: usize = 2048;
 
-/// The most arguments of a read on a replica. The reply to a longer one can be passed on before it is complete, also if all its
-/// values are empty.
+/// The most arguments of a read on a replica while misses are checked. The reply to a longer one
+/// can be so large that it is passed on before it is complete, even if all its values are empty.
+/// The read could then not be repeated on the primary.
 const ARGS_MAX: usize = 1024;
 
 impl ReadsInFlight {
@@ -85,12 +86,13 @@ pub(super) fn needs_primary(
 #[inline(never)]
 fn may_hide_miss(commands: &CommandTable, planned: &Planned<'_>, args: &Args<'_>) -> bool {
     match (&planned.plan, planned.command) {
-        // The request is split by slot.
+        // The request is split by slot, so a part only has several keys if they share a slot.
         (Plan::FanOut(keys), _) => keys.has_keys_in_same_slot(),
         _ if args.len() > ARGS_MAX => true,
         (_, Some(command)) if command.only_key(args.len()).is_some() => false,
         (_, Some(command)) if command.runs_script() || command.policy() == Policy::Sort => true,
-        // The reply of LCS for missing keys has text, and both keys can be the same.
+        // The reply of LCS for missing keys has text, so it does not look like a miss. Counting the
+        // keys below is not enough, because both keys can be the same.
         (_, Some(command)) if command.name().eq_ignore_ascii_case("lcs") => true,
         _ => commands.request_keys(args).len() > 1,
     }

@@ -100,6 +100,7 @@ fn take(
         Reply::Invalidate(invalidation) => tracking::take_invalidation(session, &invalidation),
         Reply::RedirectBroken => tracking::report_broken_redirect(session),
         Reply::Monitor(line) => {
+            // An empty line means that the client has fallen too far behind (`client/monitors.rs`).
             if line.line.is_empty() {
                 return Err(CloseReason::OutputLimit);
             }
@@ -154,7 +155,8 @@ fn prepare_to_wait(session: &SessionActor, replies: &mut Bytes) {
     }
 }
 
-/// Takes the reply to a merged read. A copy for each reader would multiply its memory.
+/// Takes the reply to a read that several clients share. If it has to wait, the first such reader
+/// makes the copy and the others use it, because a copy for each would multiply its memory.
 fn take_shared(session: &mut SessionActor, shared: SharedReply) {
     let SharedReply { mut batch, waiting } = shared;
     if must_wait(session) {
@@ -183,7 +185,8 @@ fn take_piped(session: &mut SessionActor, piped: PipedReply) -> Result<(), Close
         return Ok(());
     }
     hot_keys::measure(session, &[span], stamps);
-    // For the window, the beginning of the reply has left.
+    // The pipe has sent the first bytes past the window. So the rest is settled as a piece, never
+    // as a whole reply.
     let piece = if missing == 0 { Piece::Last } else { Piece::More };
     session.window.stamp(stamps);
     session.window.settle(span.ticket, span.part, piece, &data, 0..data.len(), &mut session.out);

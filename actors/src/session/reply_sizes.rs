@@ -31,7 +31,8 @@ const LARGE_BYTES_MIN: usize = 256 * 1024;
 /// The expected size before the first reply. The estimate falls from here in steps.
 const UNKNOWN_BYTES: usize = 512 * 1024;
 
-/// The largest expected size. Data of a client can look like the header of a larger reply.
+/// The largest expected size. Data of a client can look like the header of a larger reply. The
+/// limit keeps such a false size from becoming the estimate.
 const BYTES_MAX: usize = 1024 * 1024 * 1024;
 
 /// After this many batches without a large reply, a session leaves the connection for large replies.
@@ -105,6 +106,8 @@ impl ReplySizes {
         let Some(behind) = in_flight.checked_sub(1) else {
             return true;
         };
+        // For the first request, the header of its reply may tell how much is still to come. The
+        // others count with the estimate.
         let front =
             if self.announced > 0 { self.announced.saturating_sub(self.begun) } else { self.bytes };
         !self.is_unknown && output + front + behind * self.bytes < bytes_max

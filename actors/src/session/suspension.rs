@@ -19,6 +19,7 @@ impl Handler<Suspend> for SessionActor {
         if !ctx.state().alive() || !may_suspend(self) {
             return;
         }
+        // The session closes its own descriptor when it ends, so the supervisor needs a second one.
         // Without a free descriptor, the session continues.
         let Ok(socket) = socket::duplicate(&self.io) else { return };
         let id = self.client.record.id;

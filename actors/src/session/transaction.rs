@@ -115,7 +115,7 @@ pub(super) struct Queue {
     selected: Vec<(usize, u16)>,
     /// Whether a command for all servers is queued. It runs after the requests for the server, so no further
     /// such requests can follow.
-    is_complete: bool,
+    has_all_servers_step: bool,
     /// The bytes of all requests.
     bytes: usize,
     pub(super) effect: Effect,
@@ -283,7 +283,8 @@ impl Queue {
                 return Ok(None);
             }
             Plan::Reject(rejection) => {
-                // For the advice about placement rules.
+                // The request is refused, but its first key is kept: the advice about placement
+                // rules needs to know that the client wanted it in this transaction.
                 self.keys.names.extend(commands.request_keys(args).first().copied().map(Box::from));
                 return Err(QueueError::Rejected(rejection.clone()));
             }
@@ -307,7 +308,7 @@ impl Queue {
             Plan::EvalSha { .. } => self.scripts.extend(args.get(1).map(Box::from)),
             Plan::Forward { .. } | Plan::FanOut(_) => {}
         }
-        if self.is_complete {
+        if self.has_all_servers_step {
             return Err(QueueError::Text(AFTER_ALL_SERVERS));
         }
         let keys = commands.request_keys(args);
@@ -369,6 +370,7 @@ impl Queue {
             // A server does not block within a transaction.
             LocalCommand::Blocking => Place::Server(None),
             // WAIT concerns the writes before the transaction, which have used other connections.
+            // The server would only wait for the writes of the transaction's own connection.
             LocalCommand::AllServers(Wait) => Place::Proxy { runs_first: true },
             // DEBUG SLEEP pauses the server of the transaction.
             LocalCommand::Operator(OperatorCommand::Debug) if is_sleep(args) => Place::Server(None),
@@ -385,7 +387,7 @@ impl Queue {
                 Place::Proxy { runs_first: true }
             }
             _ => {
-                self.is_complete = true;
+                self.has_all_servers_step = true;
                 Place::Proxy { runs_first: false }
             }
         })

@@ -25,7 +25,8 @@ pub(crate) struct Account {
     connections_max: Option<u64>,
     /// The time that one request costs.
     request_ns: Option<u64>,
-    /// When all requests so far are paid for, by the clock of the workers.
+    /// When all requests so far are paid for, by the clock of the workers. Each request moves this
+    /// time on by `request_ns`, and the user has credit while it is at most [`BURST_NS`] ahead.
     paid_at_ns: AtomicU64,
     connections: AtomicU64,
     requests: AtomicU64,
@@ -107,7 +108,8 @@ impl Account {
         self.request_ns.is_none() || self.paid_at_ns.load(Relaxed) <= now_us * 1000 + BURST_NS
     }
 
-    /// How long a client without credit waits.
+    /// Counts a delay, and returns how long a client without credit waits: until half a burst is
+    /// available, so that it need not wait again after one request.
     pub(crate) fn delay(&self, now_us: u64) -> Duration {
         self.delays.fetch_add(1, Relaxed);
         Duration::from_nanos(

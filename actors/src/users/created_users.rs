@@ -1,7 +1,7 @@
 //! The script users that this process has created on servers (`script_user.rs`).
 //!
-//! A connection that is logged in as such a user holds a reference to the user, so a user with only one
-//! reference is unused and can be deleted.
+//! A connection that is logged in as such a user holds a reference to the user. So if the list of
+//! all users has the only reference, the user is unused and can be deleted.
 //!
 //! Bounds: one script user per server, client user and version of its rules, and one per script that was
 //! running when this script user was created.

@@ -41,6 +41,8 @@ impl FailedLogins {
         let doublings = self.recent.get();
         self.recent.set(doublings.saturating_add(1));
         self.unlogged.set(self.unlogged.get() + 1);
+        // The limit of 20 only keeps the shift from overflowing; the longest delay is reached
+        // earlier.
         let delay_ms = DELAY_MS_MIN.saturating_mul(1 << doublings.min(20));
         Duration::from_millis(delay_ms.min(DELAY_MS_MAX))
     }

@@ -63,7 +63,9 @@ impl UserRules {
     }
 }
 
-/// The rules in the fields of a user or a selector. A new field with a value is kept as an invalid rule, so that it cannot be ignored.
+/// The rules in the fields of a user or a selector. They begin with `resetchannels`, because a
+/// server may give new users all channels by default. An unknown field with a value becomes an
+/// invalid rule, so that it cannot be ignored.
 fn rules_of(fields: &[[Value; 2]]) -> Option<Vec<Vec<u8>>> {
     let mut rules = vec![b"resetchannels".to_vec()];
     for [name, value] in fields {

@@ -117,6 +117,7 @@ fn pass_on(
         window.entries.drain(..count as usize);
         window.release(out);
     }
+    // More requests have left than replies were taken from the batch: the others were held.
     if count as usize > taken.replies {
         compact_held(window);
     }
@@ -155,7 +156,8 @@ fn hold_parts(window: &mut ReplyWindow, replies: &[ReplySpan], data: &[u8]) -> T
         let state = window.entry(reply.ticket).map(|entry| &entry.state);
         let waits =
             matches!(state, Some(EntryState::Merging(merging)) if merging.merge.missing() > 1);
-        // A second part of the same request could complete it.
+        // Only the last missing part completes a request, and this function must not settle that
+        // one. Rising indexes ensure that it takes at most one part per request.
         let index = Some(reply.ticket.number().wrapping_sub(window.head));
         if !waits || !is_small(reply) || index <= last || taken.bytes >= SHARED_BYTES_MAX {
             break;

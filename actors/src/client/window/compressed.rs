@@ -22,7 +22,9 @@ impl ReplyWindow {
         self.entries.get(ticket.number().wrapping_sub(self.head) as usize)?.tag.command
     }
 
-    /// Expands the values in the reply to a request, unless the proxy has answered it already.
+    /// Marks a request so that the values in its reply are expanded when it leaves, unless the
+    /// proxy has answered it already. The reply is treated as a merge of one part, so it is kept
+    /// until it is complete.
     #[cold]
     pub(crate) fn expand(&mut self, ticket: Ticket, values: ReadValues) {
         let index = ticket.number().wrapping_sub(self.head) as usize;

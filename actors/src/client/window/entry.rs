@@ -10,7 +10,7 @@ use super::held::HeldReply;
 use super::{Piece, Tag};
 use crate::stats::slow_log::Stamps;
 
-/// The result of a failed request.
+/// Whether the client can be told that a request has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub(crate) enum Settled {

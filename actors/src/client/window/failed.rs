@@ -32,6 +32,8 @@ impl ReplyWindow {
         }
     }
 
+    /// The index of a ticket in `entries`. For a request that has left, the subtraction wraps to an
+    /// index beyond the end.
     fn position(&self, ticket: Ticket) -> usize {
         ticket.number().wrapping_sub(self.head) as usize
     }

@@ -100,7 +100,8 @@ pub(super) fn add_answered(window: &mut ReplyWindow, new: Answered) {
 pub(crate) fn is_within_read(window: &ReplyWindow) -> bool {
     match (window.answered.last(), window.entries.front()) {
         (Some(last), Some(next)) => {
-            // All requests of a read have entered at the same time.
+            // All requests of one read from the socket have the same entry time, so equal times
+            // identify the read.
             last.tag.entered_us == next.tag.entered_us && !matches!(next.state, EntryState::Leaving)
         }
         _ => false,

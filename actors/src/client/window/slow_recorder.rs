@@ -47,7 +47,8 @@ pub(crate) struct RecordedRequest {
 pub(crate) struct SlowRecorder {
     /// Requests that take at least this time are slow. `u32::MAX` disables the recorder.
     threshold_us: u32,
-    /// Whether the oldest request in the window is slow. If it is not, no request in the window is slow.
+    /// Whether the oldest request in the window is slow. If it is not, no request in the window is
+    /// slow. That is because all others have entered later.
     is_oldest_slow: bool,
     bytes: Vec<u8>,
     /// How many of `bytes` belong to requests that have left the window.
@@ -98,6 +99,7 @@ impl SlowRecorder {
         if !argv::is_kept_whole(frame.len(), command) {
             return self.record_shortened(data, frame, args, command);
         }
+        // A request that directly follows the pending ones only extends their range.
         if self.pending.end != frame.start {
             self.copy_pending(data);
             self.pending.start = frame.start;

@@ -24,7 +24,8 @@ use tokio::time::Instant;
 use crate::topology::{QuerySlots, TopologyActor};
 use crate::worker::Settings;
 
-/// The time that a server has to answer. Two rounds take less than a session waits for an answer.
+/// The time that a server has to answer. A query may have to wait for the running round and then
+/// for its own, and two rounds must take less than a session waits for an answer.
 const SERVER_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// How long a server is left out after it has not answered.
@@ -79,7 +80,7 @@ pub(super) struct Servers {
     open: HashMap<BackendAddr, RedisClient>,
     /// The servers that have not answered, each with the time at which it may be asked again.
     silent_until: HashMap<BackendAddr, Instant>,
-    used: Instant,
+    last_round: Instant,
 }
 
 impl Servers {
@@ -89,19 +90,19 @@ impl Servers {
             topology,
             open: HashMap::new(),
             silent_until: HashMap::new(),
-            used: Instant::now(),
+            last_round: Instant::now(),
         }
     }
 
     /// Asks all primaries, and returns when all have answered or the deadline has passed.
     pub(super) async fn ask(mut self) -> (Self, ServersReport) {
-        self.used = Instant::now();
+        self.last_round = Instant::now();
         let Ok(table) = self.topology.send(QuerySlots).await else {
             return (self, ServersReport::default());
         };
         let primaries = primaries(&table);
         self.open.retain(|addr, _| primaries.contains(addr));
-        self.silent_until.retain(|_, until| *until > self.used);
+        self.silent_until.retain(|_, until| *until > self.last_round);
         let count = primaries.len();
         let asked: Vec<_> = primaries
             .into_iter()
@@ -133,7 +134,7 @@ impl Servers {
 
     /// Closes connections that no query has used for a while.
     pub(super) fn close_unused(&mut self) {
-        if self.used.elapsed() > IDLE_TIMEOUT {
+        if self.last_round.elapsed() > IDLE_TIMEOUT {
             self.open = HashMap::new();
         }
     }

@@ -21,10 +21,11 @@ use crate::servers::Servers;
 /// How long a request waits for the end of the migration, in milliseconds.
 const WAIT_MS: u64 = 500;
 
-/// For this time after a request was split, other requests for the same slot do not wait.
+/// For this time after a request was split, other requests for the same slot do not wait. The split
+/// has shown that the migration of this slot is slow, so waiting would only delay each of them.
 pub(super) const STALLED_MS: u64 = 10_000;
 
-/// The request of a client has its reply.
+/// All parts of a client's split request are answered, and the merged reply has been sent.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct PartsAnswered(ReplyTo);
@@ -57,7 +58,8 @@ pub(super) fn send(router: &mut RouterActor, reply_to: &ReplyTo, refused: &Refus
     let split = keys.and_then(|keys| keys.split(&refused.frame, |place, _| place, &mut data));
     let Some((parts, mut merge)) = split else { return false };
     stalled.insert(request.slot, now_ms);
-    // `end` invalidates the keys that CLIENT CACHING has marked.
+    // The parts are sent without CLIENT CACHING. Instead, `end` tells the client not to cache the
+    // keys.
     let mode = ConnMode { is_marked: false, ..refused.mode };
     let servers = Servers::new(worker, &me, mode);
     let worker = worker.clone();

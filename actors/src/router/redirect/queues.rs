@@ -45,7 +45,8 @@ pub(super) struct Queue {
     pub(super) reply_to: ReplyTo,
     pub(super) in_flight: Option<Sent>,
     pub(super) waiting: VecDeque<Refused>,
-    /// The connections that have refused a request and may still have later ones.
+    /// The connections that have refused a request and may still have later requests of the client
+    /// in flight. The queue waits for them, because they may refuse these, too.
     pub(super) unfinished: Vec<Addr<BackendConnActor>>,
     /// The number of scripts whose refusal is being checked.
     pub(super) checks: usize,
@@ -128,6 +129,7 @@ impl Redirected {
             queue.put_back(refused);
             return queue;
         }
+        // The request has to wait for others, and the node's answer may be outdated by then.
         if queue.in_flight.is_some() || !queue.waiting.is_empty() {
             refused.redirection = None;
         }
@@ -166,7 +168,9 @@ impl Queue {
         self.waiting.push_front(Refused { since_ms, ..refused });
     }
 
-    /// Whether the slots of all requests have got another primary since they were refused.
+    /// Whether the slots of all requests have got another primary since they were refused. The
+    /// comparison visits the whole queue, so it is made at most every [`COMPARED_MS`]; in between,
+    /// the result is false.
     pub(super) fn has_moved(&mut self, now_ms: u64, has_moved: impl Fn(&Refused) -> bool) -> bool {
         if now_ms < self.compare_ms {
             return false;

@@ -67,6 +67,7 @@ pub(super) fn check(
 
 /// Decides about the error of a script from the reply to EXISTS. `None`: the node has refused the script.
 fn decide(error: Bytes, exists: &[u8], was_accepted_before: bool) -> Option<ScriptOutcome> {
+    // An integer reply means that the node has accepted EXISTS, so it serves the keys now.
     if exists.starts_with(b":") {
         let may_be_cancelled = error.starts_with(b"-ASK ") && !was_accepted_before;
         return Some(if may_be_cancelled {

@@ -104,7 +104,8 @@ fn is_own_login(own: &Credentials, second: &Secret, user: &[u8], password: &[u8]
         || (!second.is_empty() && authentication::is_valid(&with_second(), user, password))
 }
 
-/// Replies to a wrong password after a delay. The next request of the client waits for the reply.
+/// Replies to a wrong password after a delay. The next request of the client waits for the reply,
+/// so that a pipeline of guesses pays the delay for each of them.
 pub(super) fn refuse_password(call: &mut Call<'_>) {
     let worker = call.worker;
     let record = &call.client.record;

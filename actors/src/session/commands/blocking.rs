@@ -62,7 +62,7 @@ struct Answer {
     /// The proxy has closed its side, or has sent CLIENT UNBLOCK, which may still reach the next command of the connection.
     is_unblocked: bool,
     /// Another client has asked to unblock the command.
-    is_by_client: bool,
+    is_unblocked_by_client: bool,
     /// The server may have ended the command before its time limit.
     may_be_early: bool,
 }
@@ -120,6 +120,7 @@ impl Blocking {
             self.is_repeated = true;
             let is_converting = conn.is_converting();
             let confirmation = conn.confirmation(self.request.is_write, &answer.reply);
+            // The connection is not reused: a late CLIENT UNBLOCK could hit its next command.
             if answer.is_unblocked {
                 drop(conn);
             } else {
@@ -131,11 +132,13 @@ impl Blocking {
                 }
                 return Err(cause.to_failure(self.servers.worker()));
             }
-            let is_final = answer.is_by_client || !self.request.has_time();
-            if self.is_refused(&answer.reply).await? {
-                // Apart from these two cases, no server may have looked at the keys yet, so the command is
-                // repeated.
-                if answer.is_by_client || (is_final && self.is_in_failover) {
+            let is_final = answer.is_unblocked_by_client || !self.request.has_time();
+            if self.wait_if_refused(&answer.reply).await? {
+                // A refused command is repeated even after its time limit, because no server may
+                // have looked at its keys yet. It only ends if another client has unblocked it, or
+                // if its time is over and it has already waited on a server that then became a
+                // replica.
+                if answer.is_unblocked_by_client || (is_final && self.is_in_failover) {
                     return Ok(Some(self.null()));
                 }
                 continue;
@@ -188,7 +191,7 @@ impl Blocking {
     /// The answer after the proxy has closed its side.
     fn withdrawn(&self, last_reply: Option<Bytes>) -> Answer {
         let reply = last_reply.unwrap_or_else(|| self.null());
-        Answer { reply, is_unblocked: true, is_by_client: false, may_be_early: true }
+        Answer { reply, is_unblocked: true, is_unblocked_by_client: false, may_be_early: true }
     }
 
     /// The reply to a command that has taken nothing.
@@ -219,14 +222,15 @@ impl Blocking {
         let process = conn.process();
         let by_client = tokio::select! {
             biased;
-            // ORDER: the read fails if the server is given up.
+            // ORDER: the read fails if the server is given up. The recall is checked first, so that
+            // it is not mistaken for a lost connection.
             _ = recalled => None,
             reply = conn.read() => {
                 let reply = reply.map_err(|error| failed(&error))?;
                 return Ok(Answer {
                     reply,
                     is_unblocked: false,
-                    is_by_client: false,
+                    is_unblocked_by_client: false,
                     may_be_early: id.is_none(),
                 });
             }
@@ -241,17 +245,18 @@ impl Blocking {
             Some(id) => {
                 conn.unblock(&self.servers, id, by_client.unwrap_or(Unblock::Timeout)).await
             }
-            // The command has a short time limit.
+            // Without an id, the server cannot unblock the command. It was sent with `SHORT_LIMIT`,
+            // so its reply comes soon.
             None => conn.read().await,
         };
         let reply = reply.map_err(|error| failed(&error))?;
-        let is_by_client = by_client.is_some();
-        Ok(Answer { reply, is_unblocked: true, is_by_client, may_be_early: true })
+        let is_unblocked_by_client = by_client.is_some();
+        Ok(Answer { reply, is_unblocked: true, is_unblocked_by_client, may_be_early: true })
     }
 
     /// Whether the server has not executed the command, and another server will. In that case, this function
     /// waits for a moment before it returns.
-    async fn is_refused(&mut self, reply: &[u8]) -> Result<bool, RequestFailure> {
+    async fn wait_if_refused(&mut self, reply: &[u8]) -> Result<bool, RequestFailure> {
         self.refusals += usize::from(reply.starts_with(b"-"));
         let may_retry = self.refusals <= REDIRECTED_TRIES_MAX;
         if reply.starts_with(DedicatedConn::DEMOTED) {

@@ -75,9 +75,9 @@ pub(super) fn unblock(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
             return reply.error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
         }
     };
-    let is_blocked = u64::try_from(id)
+    let was_blocked = u64::try_from(id)
         .is_ok_and(|client| call.worker.shared.blocked_clients.unblock(client, how));
-    reply.integer(i64::from(is_blocked));
+    reply.integer(i64::from(was_blocked));
 }
 
 pub(super) fn reply_mode(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {

@@ -79,6 +79,7 @@ fn slots(node: &Node, reply: &mut ReplyWriter<'_>) {
     reply.map(0);
 }
 
+/// The reply to CLUSTER SHARDS: one shard with all slots.
 fn groups(node: &Node, reply: &mut ReplyWriter<'_>) {
     reply.array(1);
     reply.map(2);

@@ -12,7 +12,8 @@ use crate::stats::reject_reason::RejectReason;
 /// PING. The command table allows any number of arguments, but Redis allows at most one.
 pub(super) fn ping(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     if call.client.record.topics.get().is_any() && reply.protocol() == Protocol::Resp2 {
-        // A subscriber distinguishes the reply from its messages.
+        // As in Redis, a subscriber with RESP2 gets an array that begins with `pong`, so that it
+        // can tell the reply from its messages.
         reply.array(2);
         reply.bulk(b"pong");
         return reply.bulk(call.args.get(1).unwrap_or_default());

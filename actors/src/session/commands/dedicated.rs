@@ -75,11 +75,13 @@ pub(super) async fn reserve_each(
     for _ in 0..ATTEMPTS_MAX {
         let reservations = servers.reserve_keys(keys, may_split).await?;
         let targets: Vec<_> = reservations.iter().flat_map(Reservation::targets).collect();
+        // Done if no slot migrates, or if the keys were moved to these targets in the last attempt.
         if targets.iter().all(|target| moved.contains(target)) {
             return Ok(reservations);
         }
         moved = targets;
-        // ORDER: without the reservations, because the request waits if a slot changes.
+        // ORDER: the reservations are dropped first. The requests that move the keys wait while a
+        // slot changes, and that change would wait for the reservations.
         drop(reservations);
         move_keys(servers, keys).await?;
     }
@@ -113,8 +115,9 @@ pub(super) async fn move_keys(servers: &Servers, keys: &RequestKeys) -> Result<(
     Ok(())
 }
 
-/// Whether a connection may be used for further keys. A node that imports a slot executes every request after ASKING,
-/// also if its key is still on the other node.
+/// Whether a connection may be used for further keys. A node that imports a slot executes every
+/// request after ASKING, also if its key is still on the other node. So that other node is asked:
+/// it answers ASK if it no longer has the keys.
 pub(super) async fn serves(servers: &Servers, conn: &DedicatedConn, keys: &[Box<[u8]>]) -> bool {
     if !conn.is_importing() || keys.is_empty() {
         return true;

@@ -161,7 +161,8 @@ fn stop_recording(shared: &Shared) -> bool {
 
 fn reset(call: &mut Call<'_>) {
     let shared = Arc::clone(&call.worker.shared);
-    // ORDER: the other subcommands take effect with their replies. In a transaction, RESET must not overtake them.
+    // ORDER: the other subcommands only take effect when the workers have answered. RESET waits for
+    // the workers too, so that it does not overtake them in a transaction.
     call.ask_workers(call.links.workers.report_hot_keys(), move |_, reply| {
         let is_reset = shared.hot_keys.with_recording(|recording| {
             recording.take_if(|recording| !recording.is_active());
@@ -177,7 +178,7 @@ fn reset(call: &mut Call<'_>) {
 
 fn get(call: &mut Call<'_>) {
     let worker = std::rc::Rc::clone(call.worker);
-    // Includes the requests of the last second.
+    // The workers first report their recent requests, so that the reply includes them.
     let reported = call.links.workers.report_hot_keys();
     call.ask_workers(reported, move |_, reply| {
         let shared = &worker.shared;

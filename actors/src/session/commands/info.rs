@@ -62,6 +62,7 @@ impl Section {
         Self { name, is_default: true, has_servers: false, content: Content::Lines(write) }
     }
 
+    /// Leaves the section out of INFO without arguments.
     const fn hidden(self) -> Self {
         Self { is_default: false, ..self }
     }

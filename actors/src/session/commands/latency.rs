@@ -122,6 +122,8 @@ fn write_histograms(commands: &[(&str, Snapshot)], reply: &mut ReplyWriter<'_>) 
         reply.bulk(b"calls");
         reply.unsigned(latency.count());
         reply.bulk(b"histogram_usec");
+        // The counts are cumulative, so a count that equals the previous one is an empty bin. These
+        // are left out.
         let mut previous = 0;
         let bins: Vec<_> = latency
             .cumulative()

@@ -141,7 +141,8 @@ impl Source {
     }
 }
 
-/// The keys after their number, and the options behind them.
+/// Splits the arguments of a command such as `ZUNION numkeys key... option...` into its keys and
+/// its options.
 fn numbered(args: &Words) -> Merged<(&Words, &Words)> {
     let count = args.get(1).and_then(|count| parse_integer(count));
     let count = count.and_then(|count| usize::try_from(count).ok()).filter(|count| *count > 0);

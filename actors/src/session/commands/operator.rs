@@ -104,7 +104,8 @@ fn error(failure: RequestFailure, format: ReplyFormat) -> Bytes {
 /// SYNC and related commands: see `session/replica_link.rs`.
 fn replicate(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     if call.worker.servers.is_cluster {
-        // The nodes exchange slots without notifying the proxy.
+        // A replica must be disconnected before a slot gets another server. The nodes of a cluster
+        // exchange slots without notifying the proxy, so it cannot ensure that.
         let command = call.command.name().into();
         return Rejection::Refused { command, refusal: RefusalReason::OneServer }
             .encode(reply.buffer());

@@ -78,8 +78,8 @@ pub(super) fn get(call: &mut Call<'_>) {
     });
 }
 
-/// CONFIG SET. It succeeds if every primary already has the values. Libraries send this command at each
-/// start.
+/// CONFIG SET, which changes nothing here. It succeeds if every primary already has the values,
+/// because libraries send this command at each start.
 pub(super) fn compare(call: &mut Call<'_>) {
     let text = |value: &[u8]| {
         (value.len() <= VALUE_BYTES_MAX).then(|| String::from_utf8_lossy(value).into_owned())

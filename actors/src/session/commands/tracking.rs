@@ -125,10 +125,12 @@ async fn connect(servers: &Servers) -> Result<(), ConnectError> {
     }
 }
 
-/// Waits until the client has received all messages about earlier changes.
+/// Waits until the client has received all messages about earlier changes. They arrive on the
+/// client's connection to each server, before the reply to a PING on that connection.
 pub(in crate::session) async fn after_invalidations(servers: &Servers) {
     let Ok(list) = servers.list().await else { return servers.invalidate_all() };
-    // A server that does not answer has lost its connections, so all keys are invalidated.
+    // Errors are ignored: a server that does not answer has lost its connections, and that loss
+    // invalidates all keys.
     servers.ask_all_for_client(&list.all(), &PING.into()).await;
 }
 

@@ -56,7 +56,8 @@ pub(super) fn discard(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     let Some(queue) = call.client.transaction.take() else {
         return reply.error("ERR DISCARD without MULTI");
     };
-    // Some libraries discard a transaction after CROSSSLOT.
+    // Some libraries discard a transaction after CROSSSLOT. Its keys are recorded anyway, for the
+    // advice about placement rules.
     if queue.has_error {
         note_transaction(
             call.worker,
@@ -267,7 +268,8 @@ async fn execute_dedicated(
         return Err(RequestFailure::MoveFailed);
     }
     let executed = match transact(servers, conn, watches, queue).await? {
-        // The importing node does not check that the keys of other databases have moved.
+        // ASK is not followed after SELECT, because the importing node does not check that the keys
+        // of other databases have moved. Nor with WATCH, which belongs to this connection.
         Some((conn, answer))
             if !watches
                 && !queue.has_select()
@@ -282,13 +284,14 @@ async fn execute_dedicated(
 
 /// Executes a transaction that may have keys on several servers.
 async fn execute_split(servers: &Servers, queue: &Queue) -> Result<Outcome, RequestFailure> {
-    // Each failed attempt closes the idle connections of a server.
+    // An attempt fails if it meets an idle connection that its server has closed, and then closes
+    // all idle connections of this server. So one attempt per server and one more are enough.
     let tries = servers.worker().servers.with_slots.borrow().len() + 1;
     for _ in 0..tries {
         let outcome = match <[_; 1]>::try_from(reserve_each(servers, &queue.keys, true).await?) {
             Ok([only]) => {
                 let mut conn = servers.connect(only).await?;
-                match begun(servers, &mut conn, queue).await? {
+                match try_begin(servers, &mut conn, queue).await? {
                     Some(answer) => {
                         let executed = run_queue(servers, conn, answer, queue).await?;
                         Some(finish(servers, Some(executed), queue).await?)
@@ -380,7 +383,7 @@ async fn begin(
 
 /// Begins the transaction on the server within the time limit. Returns `None` if the server has closed the
 /// connection. The idle connections to this server are then closed, too.
-async fn begun(
+async fn try_begin(
     servers: &Servers,
     conn: &mut DedicatedConn,
     queue: &Queue,
@@ -423,7 +426,8 @@ async fn execute_queue(conn: &mut DedicatedConn, queue: &Queue) -> Result<Bytes,
     conn.send_log_out().await;
     let mut refusal = None;
     for _ in 0..queue.requests_len {
-        // A refused request makes EXEC fail.
+        // A refused request makes EXEC fail with an error that gives no reason. So the first
+        // refusal is kept, and becomes the reason.
         let answer = conn.read().await?;
         refusal = refusal.or_else(|| answer.starts_with(b"-").then_some(answer));
     }

@@ -72,6 +72,7 @@ fn note(session: &mut SessionActor, request: &Request<'_>) {
 }
 
 fn arguments(command: &Command, args: &Args<'_>) -> Vec<String> {
+    // The name of a subcommand, such as `acl|setuser`, takes two arguments.
     let start = 1 + usize::from(command.name().contains('|'));
     let is_hidden = |index, arg: &[u8]| match command.name() {
         "acl|setuser" => index > start && !is_public_rule(arg),

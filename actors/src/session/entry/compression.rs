@@ -66,7 +66,9 @@ fn enter(
     let has_entered = match change.request {
         None => super::enter(session, commands, data, (frame.clone(), frame), spans, batch),
         Some((request, changed_spans)) => {
-            // Statistics, permissions and errors are those of the command that the client has sent.
+            // If the codec has replaced the command by another one, statistics, permissions and
+            // errors must still be those of the client's command. So the buffer gets both requests:
+            // the stages see the first, and the server gets the second.
             let replaced = if change.is_replaced { data.get(frame) } else { None };
             let (request, frames, spans) = match replaced {
                 Some(given) => {

@@ -28,7 +28,7 @@ use crate::session::commands::OnDisconnect;
 pub(super) struct ScriptKeeping;
 
 impl Stage for ScriptKeeping {
-    /// The keys of a script have no fixed place.
+    /// The fast path only takes commands whose key has a fixed position, so it never sees a script.
     #[inline]
     fn may_skip(_: &SessionActor) -> bool {
         true
@@ -105,6 +105,7 @@ pub(in crate::session) fn repeat(session: &mut SessionActor, batch: &ReplyBatch)
     let is_missing = reply.ticket == sent.ticket
         && reply.piece == Piece::Whole
         && batch.data.starts_with(b"-NOSCRIPT ");
+    // With other requests in the window, the repeated EVALSHA could run out of order.
     if !is_missing || session.window.len() != 1 {
         return false;
     }
@@ -115,7 +116,8 @@ pub(in crate::session) fn repeat(session: &mut SessionActor, batch: &ReplyBatch)
     session.stages.waits_for_replies = true;
     let repeated = Box::pin(async move {
         servers.forward(slot, Access::Write, load_request(&script)).await;
-        // INVARIANT R-5.
+        // INVARIANT R-5: the placement rules may have changed meanwhile, so the slot is computed
+        // again.
         let of_key = servers.worker().with_args(&frame, |args| {
             servers.worker().commands.request_keys(args).first().map(|key| servers.slot_of(key))
         });

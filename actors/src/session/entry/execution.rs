@@ -55,7 +55,8 @@ impl Stage for Statistics {
     }
 }
 
-/// Gives a request its place among the replies, or none with CLIENT REPLY.
+/// Gives a request its place in the window. If CLIENT REPLY has turned its reply off, it is marked
+/// as muted.
 pub(super) struct WindowEntry;
 
 impl Stage for WindowEntry {
@@ -108,7 +109,8 @@ impl Stage for PipelineWrites {
 pub(super) struct Execution;
 
 impl Stage for Execution {
-    /// A request after CLIENT CACHING is sent alone.
+    /// A request after CLIENT CACHING is sent in a batch of its own, because the mark applies to a
+    /// whole batch. The fast path cannot do that.
     #[inline]
     fn may_skip(session: &SessionActor) -> bool {
         !session.client.is_marked
@@ -170,6 +172,7 @@ fn execute(session: &mut SessionActor, request: &mut Request<'_>) {
     match planned.plan {
         Plan::Forward { slot, access } => batch.requests.push(request(slot, access, None)),
         Plan::FanOut(_) => {
+            // Moves the keys out of the plan. `NamedBackend` is only a placeholder.
             let Plan::FanOut(keys) = replace(&mut planned.plan, Plan::NamedBackend) else { return };
             let slot = keys.slots().next().unwrap_or_default();
             let access = planned.command.map_or(Access::Write, Command::access);
@@ -177,6 +180,8 @@ fn execute(session: &mut SessionActor, request: &mut Request<'_>) {
         }
         Plan::Publish { slot, kind } => {
             let channel = args.get(1).unwrap_or_default();
+            // The server counts its own subscribers, which are connections of proxies. So its
+            // number is replaced by the number of receivers among the clients of this proxy.
             let receivers = session.worker.shared.subscriptions.receivers(kind, channel);
             let receivers = i64::try_from(receivers).unwrap_or(i64::MAX);
             session.window.plan_merge(ticket, Merge::with_number(receivers));

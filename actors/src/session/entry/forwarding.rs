@@ -55,7 +55,8 @@ fn enter_for_acl_user(session: &mut SessionActor, batch: &mut Batch, position: u
     if record.is_revoked.get() {
         return position;
     }
-    // A verdict of the servers belongs to the next request.
+    // The servers have checked the next request, and only the stages consume their answer. The fast
+    // path would leave it behind for a different request.
     if session.client.check.is_some() {
         return position;
     }
@@ -137,7 +138,7 @@ fn enter_series(
             len: bytes,
             slot,
             access,
-            // The keys of scripts have no fixed position.
+            // The fast path only takes commands whose key has a fixed position, so no scripts.
             is_script: false,
             is_unit: false,
             more_replies: 0,

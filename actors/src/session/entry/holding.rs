@@ -120,7 +120,8 @@ impl Stage for EarlierReplies {
                     }
                     None => !session.window.is_empty(),
                 },
-                // RESET closes the connections on which the earlier requests of a tracking client run.
+                // RESET closes the connections on which the earlier requests of a tracking client
+                // run. So it waits for their replies.
                 Plan::Local(LocalCommand::Reset) => {
                     session.client.record.tracking.get().is_some() && !session.window.is_empty()
                 }
@@ -245,6 +246,7 @@ async fn ask_for_description(
     let mut limit = if is_needed { servers.reply_timeout() } else { ANSWER_TIMEOUT };
     while let Ok(Some(Ok((reply, server)))) = timeout_at(begun + limit, questions.join_next()).await
     {
+        // One server has answered, so the others only get the short limit.
         if reply.starts_with(b"*") {
             limit = ANSWER_TIMEOUT;
         }
@@ -259,6 +261,9 @@ fn description(replies: Option<&[(Bytes, BackendAddr)]>, name: &[u8], log: &Logg
     let mut missing_on = None;
     let mut is_unavailable = replies.is_none();
     for (reply, server) in replies.unwrap_or_default() {
+        // Only matters if no reply has a description. A server that answers without an error, or
+        // that forbids or does not know COMMAND (`ERR un...`), has refused. Other errors count as
+        // no answer.
         is_unavailable |= !reply.starts_with(b"-")
             || reply.starts_with(b"-NOPERM")
             || reply.starts_with(b"-ERR un");

@@ -13,7 +13,8 @@ use crate::session::transaction::{Queue, Watched};
 use crate::worker::Worker;
 use crate::worker::key_uses::declared_keys;
 
-/// Holds some calls of a script until its server is watched.
+/// Holds some calls of a script until the proxy observes its server, to learn which keys the script
+/// uses.
 pub(super) struct ScriptObservation;
 
 impl Stage for ScriptObservation {
@@ -44,7 +45,7 @@ fn hold_script(session: &mut SessionActor, request: &Request<'_>, command: &Comm
     let args = &request.args;
     let plan = &request.planned.plan;
     let is_valid = !matches!(plan, Plan::Reject(rejection) if *rejection != Rejection::CrossSlot);
-    // A call that has waited passes this stage again.
+    // A call that has waited passes this stage again. Its ticket shows that it has been counted.
     if session.stages.observed_script == Some(request.ticket)
         || !is_valid
         || !worker.can_place_keys()
@@ -127,6 +128,7 @@ pub(super) fn asks_for_text(worker: &Worker, command: Option<&Command>, args: &A
     };
     let name = name_of(worker, command, args);
     worker.key_uses().known_script(&name).is_some_and(|script| {
+        // NOSCRIPT is only returned once per script.
         script.lacks_text() && !std::mem::replace(&mut script.is_client_asked, true)
     })
 }
@@ -174,6 +176,8 @@ fn record(session: &mut SessionActor, request: &Request<'_>) {
         Plan::Local(LocalCommand::MergedKeys) if !request.is_queued => return,
         Plan::Local(LocalCommand::Transaction(TransactionCommand::Watch)) => {
             if let Watched::Keys { keys, .. } = &*session.client.watched.borrow() {
+                // One WATCH joins its own keys below. This pair joins them with those of earlier
+                // WATCHes.
                 let keys = keys.names.first().map(|key| &**key).into_iter().chain(args.get(1));
                 note_together(worker, UseKind::Atomic, keys.map(|key| (database, key)));
             }

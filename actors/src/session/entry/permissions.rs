@@ -66,8 +66,9 @@ impl Stage for ScriptRestriction {
     }
 }
 
-/// Holds a request until it is checked. No later stage may hold the request, because a verdict is only valid
-/// for one request.
+/// Holds a request until it is checked. No later stage may hold the request, because a verdict is
+/// only valid for one request. A *verdict* here is the result of the check of a login or of a
+/// request.
 pub(super) struct PermissionCheck;
 
 impl Stage for PermissionCheck {
@@ -83,7 +84,7 @@ impl Stage for PermissionCheck {
         let is_login =
             matches!(planned.plan, Plan::Local(LocalCommand::Auth | LocalCommand::Hello));
         Outcome::wait_if(
-            (is_login || session.client.is_acl_user()) && check(session, planned, args),
+            (is_login || session.client.is_acl_user()) && wait_for_check(session, planned, args),
         )
     }
 }
@@ -109,7 +110,7 @@ impl Stage for PermissionRefusal {
 
 /// Checks a login, or a request of an ACL user. Returns true if the request has to wait for the servers.
 #[inline(never)]
-fn check(session: &mut SessionActor, planned: &Planned<'_>, args: &Args<'_>) -> bool {
+fn wait_for_check(session: &mut SessionActor, planned: &Planned<'_>, args: &Args<'_>) -> bool {
     let checked = session.client.check.take().and_then(|check| check.take());
     let is_revoked = session.client.is_acl_user() && session.client.record.is_revoked.get();
     session.client.verdict = checked
@@ -269,6 +270,7 @@ fn for_each_queued(session: &SessionActor, mut visit: impl FnMut(&Args<'_>, Opti
     }
 }
 
+/// Holds the request until `verdict` is ready, and leaves the result in `ClientState::check`.
 fn hold(session: &mut SessionActor, verdict: impl Future<Output = Verdict> + 'static) {
     let check = Rc::new(Cell::new(None));
     session.client.check = Some(Rc::clone(&check));
@@ -278,8 +280,9 @@ fn hold(session: &mut SessionActor, verdict: impl Future<Output = Verdict> + 'st
     );
 }
 
-/// Holds the request until `ready` has finished. Unlike in `holding.rs`, the task is not cancelled:
-/// a client that has closed its sending side gets its replies.
+/// Holds the request until `ready` has finished. Unlike in `holding.rs`, the task is not cancelled
+/// at the end of the input, so a client that has closed its sending side gets its replies.
+/// Therefore `ready` must end by itself.
 pub(super) fn hold_briefly(session: &mut SessionActor, ready: impl Future<Output = ()> + 'static) {
     let me = session.client.replies.reply_to().clone();
     session.phase = Phase::Holding;

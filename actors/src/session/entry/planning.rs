@@ -28,6 +28,8 @@ impl Stage for FinalPlan {
     #[inline]
     fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
         if may_change(&request.planned.plan) {
+            // Moves the plan out of the request. `NamedBackend` is only a placeholder: the plan is
+            // replaced below, or made anew after the wait.
             let first = Planned {
                 plan: replace(&mut request.planned.plan, Plan::NamedBackend),
                 ..request.planned

@@ -151,6 +151,8 @@ pub(in crate::session) fn record_exec(
     let recorded = session.client.transaction.only_request().and_then(|request| {
         session.worker.with_args(request, |args| {
             let command = commands.plan(args).command?;
+            // The recorder keeps a range of one buffer until it is copied. The queued request is in
+            // another buffer than `data`, so the range is copied before and after it.
             window.recorder().copy_pending(data);
             window.record(request, 0..request.len(), args, command);
             window.recorder().copy_pending(request);

@@ -126,7 +126,8 @@ impl Stage for SubscriberRefusal {
     }
 }
 
-/// Refuses what a replica would refuse, while the product imports its keys.
+/// Refuses requests while the product imports its keys, like a Redis replica: reads and writes with
+/// LOADING until the keys are copied, and then writes with READONLY.
 pub(super) struct ImportRefusal;
 
 impl Stage for ImportRefusal {

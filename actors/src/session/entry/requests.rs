@@ -67,6 +67,8 @@ impl SessionActor {
         send(self, Batch { data: batch.data.clone(), requests });
     }
 
+    /// Settles a request when the future `reply` is ready. A client that caches keys is then told
+    /// to drop `untracked_keys`, because no server reports their changes.
     pub(in crate::session) fn reply_later(
         &mut self,
         ticket: Ticket,
@@ -111,6 +113,7 @@ impl SessionActor {
 /// Processes the requests from `position` on. The fast path has stopped at the first of them.
 #[inline(never)]
 fn take_other_requests(session: &mut SessionActor, batch: &mut Batch, mut position: usize) {
+    // Only a client that has not sent any known command yet may speak another protocol.
     if session.client.record.last_command.get().is_none()
         && refusals::refuse_foreign_protocol(session, &batch.data)
     {

@@ -63,7 +63,8 @@ pub(super) fn plan(session: &mut SessionActor, request: &Request<'_>) -> Option<
     }
     let queued_bytes = as_u32(queue.requests.len());
     let may_be_large = queue.may_have_large_reply();
-    // ORDER: a client may store data in one transaction, and announce it in the next.
+    // ORDER: a client may store data in one transaction, and announce it in the next. On different
+    // servers, the second could run first, so it waits for the reply to the first.
     let owner = |slot| worker.servers.slot_owners.of(slot);
     let may_overtake = session
         .stages
@@ -126,7 +127,8 @@ pub(in crate::session) fn take_reply(session: &mut SessionActor, batch: &mut Rep
     if reply.ticket != sent.ticket {
         return;
     }
-    // Only the migrator sends a unit together with other requests.
+    // Only the migrator sends a unit together with other requests. Otherwise its reply is the only
+    // one of the batch, and so begins at the start of the data.
     let is_alone = batch.replies.len() == 1 && reply.piece == Piece::Whole;
     let is_refused =
         batch.data.strip_prefix(DISCARDED).is_some_and(|reason| reason.starts_with(b"READONLY "));

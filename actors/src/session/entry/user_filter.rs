@@ -48,6 +48,7 @@ impl<const COMPRESSES: bool> Filter for ProxyUser<COMPRESSES> {
     fn count(&self, _: u64) {}
 }
 
+/// Whether compression leaves this request as it is, so that the fast path can forward it.
 #[inline]
 fn is_unchanged(worker: &Worker, (command, args): (&Command, &Args<'_>)) -> bool {
     worker.value_codec.as_ref().is_none_or(|codec| codec.passes(command, args))

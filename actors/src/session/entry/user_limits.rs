@@ -30,7 +30,8 @@ fn wait_for_credit(session: &mut SessionActor) -> bool {
     let Some(account) = account.filter(|account| !account.has_credit(clock.now_us())) else {
         return false;
     };
-    // The clock is late after a pause without input.
+    // The worker's clock is a cached time, which is late after a pause without input. With the
+    // current time, the user may have credit again.
     clock.refresh();
     if account.has_credit(clock.now_us()) {
         return false;

@@ -18,7 +18,8 @@ pub(in crate::session) fn begin(session: &mut SessionActor) {
     std::mem::take(&mut session.input.backlog)
         .chunks()
         .for_each(|chunk| link.from_client.extend_from_slice(chunk));
-    // Like a client with a blocking command, a replica has no time limits.
+    // The record imitates a blocking command that never ends, because the supervisor applies no
+    // time limits to such a client.
     session.client.record.in_flight.set(1);
     session.client.record.runs_alone.set(true);
     session.client.record.is_replica.set(true);

@@ -46,8 +46,9 @@ impl Queue {
         self.splits && self.slots.len() > 1 && !self.has_select()
     }
 
-    /// Whether the keys of the transaction are in several slots. The slots are computed again, because the
-    /// placement rules may have changed since the first keys were queued.
+    /// Whether the keys of the transaction are in several slots. The slots are computed again,
+    /// because the placement rules may have changed since the first keys were queued. If they are
+    /// in one slot, `slots` is reduced to it.
     #[cold]
     pub(super) fn is_apart(&mut self, slots: KeySlots<'_>) -> bool {
         let last = self.slots.last().copied();

@@ -76,7 +76,8 @@ pub(super) fn is_sleep(args: &Args<'_>) -> bool {
 pub(super) fn is_found_later(rejection: &Rejection, args: &Args<'_>) -> bool {
     match rejection {
         Rejection::ClusterDisabled => true,
-        // A key without a value.
+        // MSET with a key that lacks its value has enough arguments to be queued. Redis only
+        // notices the odd number when it runs the command.
         Rejection::WrongArity { command } => &**command == "mset" && args.len() > 2,
         _ => false,
     }

@@ -8,7 +8,7 @@ use super::Failure;
 use crate::message::client_error::RequestFailure;
 use crate::servers::{ServerList, Servers};
 
-/// Keys of several servers.
+/// The encoded elements of arrays, such as the keys that several servers have returned.
 #[derive(Debug, Default)]
 pub(super) struct Elements {
     len: usize,

@@ -53,7 +53,8 @@ fn change(call: &mut Call<'_>, others: Bytes, is_harmless: fn(&[u8]) -> bool) {
             let list = list(&servers).await?;
             merged =
                 send_change(&servers, &list, [&request, &others], is_harmless, &mut decided).await;
-            // A server that gets slots meanwhile has the libraries that its source had before this change.
+            // A server that gets slots meanwhile has the libraries that its source had before this
+            // change. So the change is sent again if the slot table has changed.
             let is_outdated = decided.is_some()
                 && has_changed(&servers, &list).await.map_err(|_| Failure::Text(SLOTS_CHANGE))?;
             if !is_outdated && !follow_failover(&servers, &list, &merged).await {

@@ -43,7 +43,8 @@ const SEVERAL_SERVERS: &str = "ERR SWAPDB is only possible while one server has 
 struct Missed(Option<BTreeSet<SlotId>>);
 
 impl Missed {
-    /// Adds a pass between two surveys. Returns whether all keys were reached.
+    /// Adds a pass between two lists of the servers. A pass may have missed the slots whose servers
+    /// have changed during it. Returns true if no slot was missed by every pass.
     fn is_complete_after(&mut self, before: &ServerList, after: &ServerList) -> bool {
         let changed = before.layout.changed_slots(&after.layout);
         let missed = self.0.take().map_or_else(|| changed.clone(), |missed| &missed & &changed);
@@ -90,6 +91,8 @@ async fn count(servers: &Servers) -> Result<u64, Failure> {
         let sizes = async { Ok([sizes(servers, &first).await?, sizes(servers, &second).await?]) };
         let (after, sizes) = after_pass(servers, &before, sizes.await).await?;
         let changed = before.layout.changed_slots(&after.layout);
+        // The keys of a changed slot were all counted if it has only gone from a server of the
+        // first group to one of the second.
         let is_counted = |slot: &SlotId| {
             let path = before.layout.of(*slot).iter().chain(after.layout.of(*slot).iter());
             let mut path: Vec<&BackendAddr> = path.collect();

@@ -49,7 +49,7 @@ pub(super) fn scan(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
                 repeated_on_keys(&servers, async |list| step(&servers, list, &scan, cursor).await);
             let step = step.await?;
             if keys.len() > 0 && keys.size() + step.keys.size() > servers.reply_bytes_max() {
-                // The next call returns these keys.
+                // The cursor is not advanced, so the next call returns these keys.
                 break;
             }
             keys.append(&step.keys);
@@ -129,7 +129,7 @@ async fn step(
     cursor: u64,
 ) -> Result<Step, Failure> {
     let mut all = list.all();
-    // The same order in every proxy.
+    // The cursor names a server by its place in this list, so every proxy needs the same order.
     all.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
     let mut table = table_of(list);
     let mut position = Position::at(cursor, table);

@@ -63,6 +63,8 @@ pub(super) fn flush(call: &mut Call<'_>) {
     call.merge(OnDisconnect::Finish, async move {
         let all = list(&servers).await?.all();
         let merged = all_written(&servers.ask_all(&all, &request).await);
+        // Unless all servers have refused, the proxy forgets its scripts, too. It would otherwise
+        // load them again for the next EVALSHA.
         if !matches!(merged, Err(Failure::Server(_))) {
             shared.scripts.clear();
         }

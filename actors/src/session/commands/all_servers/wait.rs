@@ -64,7 +64,8 @@ pub(super) fn wait(call: &mut Call<'_>) {
         record: Rc::clone(&call.client.record),
         shared: Arc::clone(&call.worker.shared),
     };
-    // EXEC runs the commands of its transaction, which never block.
+    // If the client's last command is not this one, EXEC runs it as a part of a transaction. As in
+    // Redis, it must not block there.
     if call.client.record.last_command.get() != Some(call.command.id()) {
         let counted = async move { waiter.reply(goal.at_once()).await };
         return call.merge(OnDisconnect::Finish, counted);
@@ -158,6 +159,7 @@ impl Goal {
         first: Option<Bytes>,
     ) -> Result<Counts, Failure> {
         let remaining = self.deadline.map(|end| end.saturating_duration_since(Instant::now()));
+        // 0 means no limit for the server, so a remaining time is rounded up to at least 1.
         let limit_ms = remaining.map_or(0, |remaining| remaining.as_millis() + 1).to_string();
         let replicas = self.replicas.to_string();
         let limit_ms = limit_ms.as_bytes();

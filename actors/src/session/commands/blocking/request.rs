@@ -108,7 +108,8 @@ impl Request {
         self.replace_ids(b"$");
     }
 
-    /// Records that the command has waited on a server. From then on, `+` means the same as `$`.
+    /// Records that the command has waited on a server. It would not have waited if a stream with
+    /// `+` had had a last entry to return. So from then on, `+` means the same as `$`.
     pub(super) fn record_wait(&mut self) {
         self.replace_ids(b"+");
     }
@@ -130,7 +131,8 @@ impl Request {
         shape.unwrap_or(&ReplyShape::Same)
     }
 
-    /// Whether a repetition misses nothing.
+    /// Whether a repetition misses nothing: the last entry of each stream with a relative id is
+    /// known, so the repetition can continue from there.
     pub(super) fn is_repeatable(&self) -> bool {
         self.relative_ids.iter().all(|id| id.last.is_some())
     }

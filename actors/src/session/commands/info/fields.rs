@@ -109,7 +109,8 @@ pub(super) const MEMORY: &[Field] = &[
     ("used_memory_vm_eval", Sum),
     ("used_memory_lua_human", Human("used_memory_lua")),
     ("used_memory_scripts_eval", Sum),
-    // All servers have the scripts of SCRIPT LOAD, and the same functions.
+    // All servers have the scripts of SCRIPT LOAD, and the same functions, so a sum would count
+    // each of them several times.
     ("number_of_cached_scripts", Largest),
     ("number_of_functions", Largest),
     ("number_of_libraries", Largest),

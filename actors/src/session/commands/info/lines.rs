@@ -90,6 +90,7 @@ fn sum_databases(servers: &[ServerInfo]) -> BTreeMap<u32, Database> {
         let database = databases.entry(number).or_default();
         database.keys += of("keys");
         database.expires += of("expires");
+        // Each server's average is weighted by its number of keys with a time to live.
         database.ttl_ms += u128::from(of("avg_ttl")) * u128::from(of("expires"));
     }
     databases

@@ -19,8 +19,9 @@ use crate::session::reply_writer::ReplyWriter;
 const REGISTERS: usize = 1 << 14;
 const HEADER_BYTES: usize = 16;
 
-/// The largest value of a register, minus 1.
-const VALUE_MAX: usize = 50;
+/// The bits of a 64-bit hash that do not select the register. A register holds the position of the
+/// first 1 among them, so its largest value is one more than this.
+const COUNTED_BITS: usize = 50;
 
 const INVALID: &[u8] = b"-WRONGTYPE Key is not a valid HyperLogLog string value.\r\n";
 
@@ -60,6 +61,7 @@ fn add_dense(union: &mut [u8], registers: &[u8]) -> Option<()> {
     if registers.len() < REGISTERS * 6 / 8 {
         return None;
     }
+    // Three bytes hold four registers of 6 bits.
     for (values, [a, b, c]) in union.as_chunks_mut::<4>().0.iter_mut().zip(registers.as_chunks().0)
     {
         let bits = u32::from_le_bytes([*a, *b, *c, 0]);
@@ -99,14 +101,16 @@ fn estimate(registers: &[u8]) -> u64 {
     }
     let all = REGISTERS as f64;
     let count = |value: usize| f64::from(counts.get(value).copied().unwrap_or_default());
-    let mut sum = all * tau((all - count(VALUE_MAX + 1)) / all);
-    for value in (1..=VALUE_MAX).rev() {
+    let mut sum = all * tau((all - count(COUNTED_BITS + 1)) / all);
+    for value in (1..=COUNTED_BITS).rev() {
         sum = (sum + count(value)) * 0.5;
     }
     sum += all * sigma(count(0) / all);
     (ALPHA * all * all / sum).round() as u64
 }
 
+/// The function σ of Ertl's paper, which corrects for registers that are 0. The series is summed
+/// until it no longer changes.
 fn sigma(mut x: f64) -> f64 {
     if x >= 1.0 {
         return f64::INFINITY;
@@ -124,6 +128,8 @@ fn sigma(mut x: f64) -> f64 {
     }
 }
 
+/// The function τ of Ertl's paper, which corrects for registers with the largest value. The series
+/// is summed until it no longer changes.
 fn tau(mut x: f64) -> f64 {
     if x <= 0.0 || x >= 1.0 {
         return 0.0;

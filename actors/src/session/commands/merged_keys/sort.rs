@@ -108,7 +108,8 @@ fn without_get(args: &Words) -> Vec<&[u8]> {
     let mut words: Vec<&[u8]> = Vec::with_capacity(args.len());
     let mut index = 0;
     while let Some(word) = args.get(index) {
-        // The key and the values of options can be the word GET, too.
+        // The key and the values of options can be the word GET, too. So each option is copied
+        // together with its values, which are never read as options.
         let values = match &*word.to_ascii_lowercase() {
             _ if index < 2 => 0,
             b"get" => {

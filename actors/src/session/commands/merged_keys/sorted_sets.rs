@@ -66,7 +66,8 @@ fn number(text: &[u8]) -> Option<f64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Replaces NaN by 0. As in Redis, the sum or the product of opposite infinities is 0.
+/// Replaces NaN by 0. As in Redis, the sum of opposite infinities is 0, and so is the product of an
+/// infinity and 0.
 fn or_zero(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
@@ -109,6 +110,7 @@ async fn members(source: &mut Source, key: &[u8]) -> Merged<Members> {
             });
             Ok(pairs.collect())
         }
+        // The key may be a plain set.
         Err(Failure::Encoded(error)) if error.starts_with(b"-WRONGTYPE") => {
             let members = source.elements(key, &[b"SMEMBERS", key]).await?;
             let members =

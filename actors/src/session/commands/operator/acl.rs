@@ -23,6 +23,7 @@ pub(super) fn log(call: &mut Call<'_>) {
         // The servers check the arguments.
         let answer = ask(&servers, &request, format).await;
         let mut own = worker.shared.users.log.entries();
+        // Only ACL LOG RESET is answered with OK.
         if answer.starts_with(b"+") {
             own.clear();
         }

@@ -100,7 +100,8 @@ pub(super) fn set(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     });
 }
 
-/// Applies `requirepass`. Returns the names and values of the other parameters, which are for the servers.
+/// Applies `requirepass`; the current password is accepted and changes nothing. Returns the names
+/// and values of the other parameters, which are for the servers.
 fn set_password(call: &Call<'_>) -> Result<Vec<Box<[u8]>>, &'static str> {
     let args = call.args;
     let worker = call.worker;

@@ -78,6 +78,7 @@ fn sum(first: Value, second: Value) -> Value {
 fn sum_fields(mut total: Vec<(Value, Value)>, other: Vec<(Value, Value)>) -> Vec<(Value, Value)> {
     for (name, value) in other {
         match total.iter_mut().find(|(known, _)| *known == name) {
+            // This integer is an average, so the value of the first server is kept.
             Some(_) if name.as_str() == Some("keys.bytes-per-key") => {}
             Some((_, known)) => *known = sum(std::mem::replace(known, Value::Null), value),
             None => total.push((name, value)),

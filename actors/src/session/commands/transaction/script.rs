@@ -41,7 +41,7 @@ pub(in crate::session::commands) fn script(call: &mut Call<'_>) {
                 };
                 insert_locals(&mut encoded, &answer, changes).await
             }
-            // No keys are watched.
+            // Cannot happen, because no keys are watched.
             Ok(Outcome::Changed) => Err(RequestFailure::HeldTooLong),
             Err(failure) => Err(failure),
         };
@@ -49,6 +49,8 @@ pub(in crate::session::commands) fn script(call: &mut Call<'_>) {
             encoded.clear();
             ReplyWriter::new(&mut encoded, format).error(failure.to_client(format.dialect));
         }
+        // The client has sent no transaction, so the array or the EXECABORT around the reply is
+        // removed.
         match (encoded.strip_prefix(b"*1\r\n"), encoded.strip_prefix(DISCARDED)) {
             (Some(reply), _) => reply.to_vec(),
             (_, Some(error)) => [b"-", error].concat(),

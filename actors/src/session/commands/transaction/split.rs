@@ -20,7 +20,7 @@ use resp::value::Value;
 use routing::SlotId;
 
 use super::steps::converted;
-use super::{EXEC, Outcome, begun, discarded};
+use super::{EXEC, Outcome, discarded, try_begin};
 use crate::message::client_error::RequestFailure;
 use crate::servers::{DedicatedConn, Reservation, Servers, failed};
 use crate::session::transaction::Queue;
@@ -60,7 +60,7 @@ pub(super) async fn execute(
     for reservation in reservations {
         let mut conn = servers.connect(reservation).await?;
         conn.admit(queue.effect.is_write())?;
-        match begun(servers, &mut conn, queue).await? {
+        match try_begin(servers, &mut conn, queue).await? {
             Some(answer) if answer.starts_with(b"-") => return refused(discarded(&answer)),
             Some(_) => conns.push(conn),
             None => return Ok(None),
@@ -73,6 +73,8 @@ pub(super) async fn execute(
         return refused(discarded(&refusal));
     }
     let publishes = !queue.published.is_empty();
+    // `last` gets the connection of the last part if the transaction publishes, and is empty
+    // otherwise.
     let last = conns.split_off(conns.len() - usize::from(publishes));
     let mut results = commit(servers, conns, queue.effect.is_write()).await;
     if results.iter().all(|result| result.replies.is_ok()) {
@@ -202,6 +204,7 @@ async fn commit(
         let replies = match answer {
             Ok(answer) if answer.starts_with(b"*") => {
                 conn.release();
+                // Without the header of the array.
                 Ok(answer.slice(memchr::memchr(b'\n', &answer).map_or(0, |end| end + 1)..))
             }
             Ok(answer) => Err(PartFailure::Refused(answer)),

@@ -53,7 +53,8 @@ pub(super) fn answer_step(call: &mut Call<'_>, step: &LocalStep) -> LocalReply {
         let mut call = Call { args, command, client, worker, links, format, effects };
         run(local, &mut call, &mut ReplyWriter::new(&mut encoded, format));
     });
-    // The database of the client only changes if the server executes the transaction.
+    // The database of the client only changes if the server executes the transaction, so the
+    // previous one is restored after the step.
     if let Some(database) = before {
         call.client.record.database.set(database);
     }
@@ -87,8 +88,8 @@ pub(super) async fn insert_locals(
         return Ok(());
     }
     let mut compressed = compressed.iter().peekable();
-    let body = answer.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-    let (head, mut rest) = answer.split_at(body);
+    let header_len = answer.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+    let (head, mut rest) = answer.split_at(header_len);
     let count = head.strip_prefix(b"*").and_then(|count| std::str::from_utf8(count).ok());
     let count = count.and_then(|count| count.trim_end().parse::<usize>().ok());
     let Some(count) = count else {

@@ -39,6 +39,7 @@ async fn add_watched(
 ) -> Result<Bytes, RequestFailure> {
     let is_first = matches!(*watched.borrow(), Watched::Nothing);
     let request = with_keys(b"WATCH", &keys.names);
+    // `Changed` stays in place if this function returns early, so that EXEC fails then.
     let mut conn = match watched.replace(Watched::Changed) {
         Watched::Changed => return Ok(Bytes::from_static(b"+OK\r\n")),
         Watched::Nothing => {
@@ -123,12 +124,13 @@ pub(super) async fn cover(
     if reservation.server() != conn.reservation.server() || conn.is_importing() {
         return Err(RequestFailure::KeysApart);
     }
-    // ORDER: the old reservation ends when the new one exists.
+    // ORDER: the old reservation only ends when the new one exists, so the watched slots cannot
+    // change their server in between.
     conn.reservation = reservation;
     Ok(Some(conn))
 }
 
-/// Keeps one key of each slot.
+/// Keeps one key of each slot, which is enough to reserve these slots again.
 fn shortened(servers: &Servers, keys: RequestKeys) -> RequestKeys {
     let mut seen = std::collections::BTreeSet::new();
     servers

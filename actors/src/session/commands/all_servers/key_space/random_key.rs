@@ -51,6 +51,7 @@ pub(in super::super) fn random_key(call: &mut Call<'_>) {
 /// An encoded key, if the servers have any.
 async fn draw(servers: &Servers, list: &ServerList) -> Result<Option<Vec<u8>>, Failure> {
     let all = list.all();
+    // A single server needs no DBSIZE: any weight above 0 selects it.
     let mut sizes = if all.len() == 1 { vec![1] } else { sizes(servers, &all).await? };
     let mut draws = 0;
     while let Some(index) = weighted(&sizes) {

@@ -89,7 +89,8 @@ impl Bits {
 impl Table {
     /// `digest` identifies the servers of all slots.
     pub(super) fn new(digest: u64, is_migrating: bool, servers: usize) -> Self {
-        // A migration is always visible in the digest.
+        // Only a few bits of the digest are kept, so two tables can collide. The lowest bit tells
+        // whether slots migrate, so the begin and the end of a migration always change the result.
         let digest = (digest >> 32 << 1 | u64::from(is_migrating)) & ((1 << DIGEST_BITS) - 1);
         Self { digest, is_migrating, servers }
     }
@@ -164,7 +165,8 @@ impl Position {
         EXACT_BITS - self.parts().iter().map(|(_, bits)| bits).sum::<u32>()
     }
 
-    /// The cursor, which is never 0. `None` if it does not fit.
+    /// The cursor for the client; `None` if it does not fit. After [`Self::after`], the server, the
+    /// pass or the server's cursor is above 0, so the result is never 0, which would end the scan.
     pub(super) fn encode(&self) -> Option<u64> {
         let mut cursor = 0;
         let mut used = 0;

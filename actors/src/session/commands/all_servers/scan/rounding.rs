@@ -32,13 +32,15 @@ pub(super) async fn read(
     let needs_rounding = |cursor: u64| (1..1 << ROUNDED_BITS_MAX).contains(&(cursor >> bits));
     let mut page = scan.read(servers, node, start, None).await?;
     let mut count = scan.count;
-    // The scan must make progress.
+    // A rounded cursor that equals the rounded start would make no progress. In that case, read on
+    // with twice the count until they differ.
     for _ in 0..=ROUNDED_BITS_MAX {
         if !needs_rounding(page.next) {
             break;
         }
         if rounded(page.next) != rounded(start) {
             page.next = rounded(page.next);
+            // The next call returns the keys from the rounded cursor on, so they are left out here.
             page.keys.remove_all(&scan.read(servers, node, page.next, Some(count)).await?.keys);
             break;
         }

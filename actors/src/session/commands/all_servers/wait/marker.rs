@@ -50,6 +50,7 @@ pub(super) async fn wait(
     {
         return goal.ask(servers, server, Some(encoded(&[b"PING"]))).await;
     }
+    // WAIT only gets here if INFO has failed, so its errors name INFO as the remedy.
     let is_aof = goal.local.is_some();
     match field("mode") {
         Some("standalone") => {}

@@ -75,7 +75,8 @@ pub(super) async fn wait(
     let mut has_ended = false;
     loop {
         let count = offsets.replicas_at(wanted);
-        // A replica refuses WAIT, and the client gets this error.
+        // If the server is a replica, no count is returned here: it refuses the running WAIT, and
+        // the client gets this error.
         if has_ended || (offsets.is_primary && (count >= goal.replicas || goal.is_over())) {
             return Ok(vec![count]);
         }
