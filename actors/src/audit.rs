@@ -67,6 +67,7 @@ pub enum RefusalKind {
 pub struct AuditLog {
     file: Arc<AuditFile>,
     queue: SyncSender<Vec<u8>>,
+    /// The rate limit of each [`RefusalKind`], at the index of its discriminant.
     refusals: Mutex<[LinesPerSecond; 3]>,
 }
 
@@ -104,10 +105,10 @@ impl AuditLog {
         });
         file.open()?;
         let (queue, lines) = sync_channel::<Vec<u8>>(QUEUED_MAX);
-        let own = Arc::clone(&file);
+        let thread_file = Arc::clone(&file);
         std::thread::Builder::new()
             .name("audit".to_owned())
-            .spawn(move || lines.iter().for_each(|line| own.append(&line)))?;
+            .spawn(move || lines.iter().for_each(|line| thread_file.append(&line)))?;
         Ok(Self { file, queue, refusals: Mutex::default() })
     }
 
@@ -142,6 +143,7 @@ impl AuditLog {
         })
     }
 
+    /// Encodes an entry as a line. `None` if the rate limit of its `kind` omits it.
     fn line(&self, entry: &AuditEntry, kind: Option<RefusalKind>) -> Option<Vec<u8>> {
         #[derive(Serialize)]
         struct Line<'a> {

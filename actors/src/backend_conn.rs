@@ -136,7 +136,8 @@ pub struct BackendConnActor {
     id: BackendId,
     io: Option<Socket>,
     out: OutBuffer,
-    /// Some bytes of `out` could not be written when their requests arrived.
+    /// Some bytes of `out` could not be written when their requests arrived. The next write then
+    /// corrects the time of writing of these requests.
     is_late: bool,
     in_flight: InFlight<ReplyTo>,
     waiting: Waiting,
@@ -145,7 +146,8 @@ pub struct BackendConnActor {
     pieces: writes::Pieces,
     /// Requests that this node of a cluster has redirected.
     refused: Refused,
-    /// The last EXISTS of the connection itself was executed.
+    /// The node has executed the last EXISTS of the connection itself, so it served those keys. See
+    /// `prepare_repeated`.
     has_accepted_keys: bool,
     /// Whether this node of a cluster accepts the transactions around scripts.
     transactions: scripts::Support,
@@ -158,7 +160,7 @@ pub struct BackendConnActor {
     /// Set if the connection belongs to a client that caches what it reads.
     tracking: Option<Box<Tracking>>,
     backoff: Backoff,
-    /// The time of the next attempt to connect while `Down`.
+    /// The time of the next attempt to connect while `Down`. `u64::MAX` while that attempt runs.
     retry_ms: u64,
     /// The server's error text for requests that are refused while `Down`, if it gave one.
     refusal: Option<Box<str>>,
@@ -235,7 +237,8 @@ impl Actor for BackendConnActor {
     fn started(&mut self, ctx: &mut Self::Context) {
         self.me = Some(ctx.address());
         self.update_successor();
-        // The first attempt. The initial state is `Connecting`.
+        // The backoff allows one attempt without a delay. This is that attempt, so it is used up
+        // here. The initial state is already `Connecting`.
         let _ = self.backoff.next_delay_after_first();
         self.connect(ctx);
         ctx.spawn(Pump);
@@ -278,6 +281,7 @@ impl Handler<PutFence> for BackendConnActor {
     fn handle(&mut self, fence: PutFence, _ctx: &mut Self::Context) {
         take_batches(self);
         merging::send_all(self);
+        // Earlier requests may be waiting or in flight, so both places get a token.
         self.waiting.push_fence(&fence.0);
         self.in_flight.push_fence(fence.0);
     }
@@ -336,6 +340,7 @@ impl Handler<Tick> for BackendConnActor {
         match self.status.state() {
             ConnState::Connecting => {}
             ConnState::Down if self.may_retry(now_ms) => {
+                // The state stays `Down` during the attempt, so later ticks must not start another.
                 self.retry_ms = u64::MAX;
                 self.connect(ctx);
             }

@@ -223,7 +223,8 @@ impl Accept {
             Self::Tcp(acceptor, port) => acceptor.poll_accept(cx).map_ok(|client| (client, *port)),
             Self::Unix(listener) => {
                 let (io, _) = ready!(listener.poll_accept(cx))?;
-                // A Unix socket needs the same system calls as a TCP socket, so it gets the same type.
+                // A Unix socket needs the same system calls as a TCP socket, so it gets the same
+                // type. Its peer has no IP address, so localhost with port 0 stands in.
                 let io = OwnedFd::from(io.into_std()?).into();
                 let peer = (Ipv4Addr::LOCALHOST, 0).into();
                 Poll::Ready(Ok((Accepted { io, peer, local: None }, Port::Unix)))

@@ -196,7 +196,7 @@ impl Handler<Reply> for MigratorActor {
                     let range = start..start + span.len as usize;
                     start = range.end;
                     let bytes = batch.data.slice(range);
-                    if let Some(reply) = self.partial_replies.complete(span, bytes) {
+                    if let Some(reply) = self.partial_replies.add_piece(span, bytes) {
                         self.take_reply(span.ticket.number(), &reply, batch.stamps, ctx);
                     }
                 }
@@ -261,6 +261,7 @@ impl MigratorActor {
                 waiting.method = method;
                 self.enqueue(keys, waiting);
             }
+            // Released keys need no move, so the method does not matter.
             None if self.has_released_all(&keys, &waiting.migration.source) => {
                 self.enqueue(keys, waiting);
             }
@@ -269,6 +270,7 @@ impl MigratorActor {
     }
 
     fn enqueue(&mut self, keys: Keys, waiting: Waiting) {
+        debug_assert!(!keys.is_empty(), "a request without keys would wait in no queue");
         let is_exec = waiting.method == MoveMethod::SemiAsync;
         let released = &self.released;
         let id = self.queues.enter(keys, waiting, |key| {
@@ -282,6 +284,7 @@ impl MigratorActor {
             return;
         }
         if self.queues.is_first(id) {
+            // One key is enough for `advance` to find the request.
             self.advance(self.queues.keys(id).iter().take(1).cloned().collect());
         }
     }
@@ -351,7 +354,8 @@ impl MigratorActor {
             .partition(|drain: &DrainSlots| drain.slots.iter().any(is_busy));
         self.drains = busy;
         if !drained.is_empty() {
-            // After the fill, sources may have these keys again.
+            // After the fill, the slots may migrate anew, and a source may have these keys again.
+            // So their releases must be forgotten.
             self.released.clear();
         }
         for DrainSlots { epoch, token, .. } in drained {
@@ -440,7 +444,7 @@ struct PartialReplies(HashMap<u32, BytesMut>);
 
 impl PartialReplies {
     /// Adds a piece of a reply. Returns the reply if it is complete.
-    fn complete(&mut self, span: &ReplySpan, bytes: Bytes) -> Option<Bytes> {
+    fn add_piece(&mut self, span: &ReplySpan, bytes: Bytes) -> Option<Bytes> {
         let number = span.ticket.number();
         if span.piece == Piece::Whole {
             return Some(bytes);

@@ -66,6 +66,7 @@ impl Redirects {
 
     /// Sets the primaries of the cluster by their ids, also those without slots.
     pub fn set_primaries(&self, primaries: BTreeMap<String, BackendAddr>) {
+        // Stores the new value, and notifies the receivers only if it differs from the old one.
         self.primaries.send_if_modified(|old| std::mem::replace(old, primaries) != *old);
     }
 

@@ -153,7 +153,7 @@ impl Requests {
                     continue;
                 }
                 Ok(Framed::Incomplete { .. }) => {}
-                // The session has encoded inline requests.
+                // The session has converted inline requests to RESP, so none is expected here.
                 Ok(Framed::Inline { .. }) | Err(_) => return Err(End::Client),
             }
             if self.reader.read_buf(&mut self.data).await? == 0 {
@@ -340,7 +340,8 @@ async fn send_commands(
     let mut out = BytesMut::new();
     let mut flushed_since = None;
     loop {
-        // A command can end the wait of other servers.
+        // A command can end the wait of other servers, as EXEC or the last FLUSHALL does. So the
+        // round is repeated until it adds nothing.
         let mut has_added = true;
         while has_added {
             has_added = false;
@@ -349,7 +350,7 @@ async fn send_commands(
             }
         }
         if !out.is_empty() {
-            // While the replica loads the snapshot, it reads nothing.
+            // This write has no time limit: while the replica loads the snapshot, it reads nothing.
             writer.write_all(&out).await.map_err(|_| End::Client)?;
             out.clear();
         }

@@ -94,7 +94,7 @@ pub(crate) struct Servers {
     router: Addr<RouterActor>,
     /// The selected database and the protocol version of the client.
     mode: ConnMode,
-    /// Set if a reservation is not needed any more when this client has given up.
+    /// The client, if its requests are to be dropped when it gives up while their slots are held.
     client: Option<ReplyTo>,
 }
 
@@ -257,8 +257,9 @@ impl Servers {
             .unwrap_or_default()
     }
 
-    /// Whether a node of a Redis Cluster has refused a request because another one has its slot. If so, waits
-    /// for a moment, in which the slots are queried.
+    /// Whether a node of a Redis Cluster has refused a request because another one has its slot. If
+    /// so, this requests a query of the slots and pauses, so that the caller's next attempt can use
+    /// the new table.
     pub(crate) async fn is_redirected(&self, reply: &[u8]) -> bool {
         let refusal = reply.strip_prefix(DISCARDED).or_else(|| reply.strip_prefix(b"-"));
         let is_redirected = self.worker.servers.is_cluster

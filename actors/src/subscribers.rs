@@ -124,7 +124,8 @@ impl Subscribers {
         let is_new =
             |conn: &&ServerConn| servers.contains(&conn.addr) && !known.contains(&conn.addr);
         let confirm = |conn: &ServerConn| {
-            // A recently replaced primary repeats nothing any more.
+            // The server may be a recently replaced primary. It is about to get slots again, so its
+            // messages no longer count as repetitions.
             conn.link.replaced_in.take();
             conn.link.add(Change::Slots(self.worker.servers.slot_owners.layout()));
             let (confirmed, confirmation) = oneshot::channel();
@@ -155,7 +156,7 @@ impl Subscribers {
             if self.is_outdated.take() || is_changed {
                 self.update_conns(&self.state.borrow());
             }
-            // The worker keeps both senders.
+            // The worker keeps both senders, so `changed` never fails.
             is_changed = tokio::select! {
                 biased;
                 _ = table.changed() => true,
@@ -177,7 +178,8 @@ impl Subscribers {
         servers
     }
 
-    /// Opens the missing connections. Returns whether they replace others.
+    /// Opens the missing connections, and notes which servers have slots. Returns whether some
+    /// servers have replaced others as primaries.
     fn connect(self: &Rc<Self>, servers: &[BackendAddr]) -> bool {
         let worker = &self.worker;
         let conns = &mut self.state.borrow_mut().conns;

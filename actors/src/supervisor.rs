@@ -332,7 +332,7 @@ impl Handler<Drain> for SupervisorActor {
         for session in self.clients.values().filter_map(|client| self.session_of(client)) {
             session.send(DrainSession);
         }
-        self.without_sessions()
+        self.wait_for_last_session()
     }
 }
 
@@ -342,7 +342,7 @@ impl Handler<HandOverClients> for SupervisorActor {
     fn handle(&mut self, order: HandOverClients, _ctx: &mut Self::Context) -> Self::Result {
         self.successor = Some(order.0);
         self.clients.values().for_each(|client| self.hand_over(client));
-        self.without_sessions()
+        self.wait_for_last_session()
     }
 }
 
@@ -357,7 +357,7 @@ impl SupervisorActor {
     }
 
     /// Waits until the last session has ended.
-    fn without_sessions(&mut self) -> ResponseFuture<()> {
+    fn wait_for_last_session(&mut self) -> ResponseFuture<()> {
         let (sender, receiver) = oneshot::channel();
         self.drained.push(sender);
         self.finish_drain();
@@ -479,6 +479,7 @@ impl SupervisorActor {
         self.clients.values().filter(|client| filter.matches(&client.record))
     }
 
+    /// Answers the callers that wait for the end of the last session, if no client is left.
     fn finish_drain(&mut self) {
         if self.clients.is_empty() && self.arriving.is_empty() {
             for waiting in self.drained.drain(..) {

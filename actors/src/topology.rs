@@ -417,7 +417,8 @@ impl TopologyActor {
         while !self.is_filling
             && let Some((order, answer)) = self.next_order()
         {
-            // A fill without slots only ends the process that this one replaces.
+            // An order that changes nothing still needs a round if the table has to be saved, or if
+            // it is a fill and the process that this one replaces has to be ended.
             let needs_round = self.is_unsaved
                 || (matches!(order, Order::Fill(_) | Order::Update(_))
                     && self.predecessor.is_some());
@@ -443,8 +444,10 @@ impl TopologyActor {
         answer: oneshot::Sender<Result<Filled, FillError>>,
         ctx: &Context<Self>,
     ) {
+        debug_assert!(!self.is_filling, "rounds run one at a time");
         self.is_filling = true;
         self.epoch += 1;
+        debug_assert!(self.epoch > self.table.epoch(), "T-4: the table accepts only a newer epoch");
         self.limit_new_round();
         if let Some(fill) = &plan.limited_by {
             self.limit_round_before(fill);

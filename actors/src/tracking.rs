@@ -78,7 +78,9 @@ impl TrackingClient {
 
     /// Invalidates keys that were read on a connection without tracking.
     pub(crate) fn invalidate_keys(&self, keys: &[Box<[u8]>]) {
-        // The recipient of redirected messages ignores keys that the client has not cached yet.
+        // With BCAST, the servers report all changes anyway. A further message only helps if it
+        // follows the reply, which a redirected one may not: its recipient ignores keys that the
+        // client has not cached yet.
         let is_reported = self.redirect.borrow().is_some() && self.options.borrow().is_broadcast;
         if keys.is_empty() || is_reported {
             return;
@@ -120,7 +122,8 @@ impl TrackingClients {
         mode: ConnMode,
     ) -> Rc<TrackingClient> {
         let mut clients = self.clients.borrow_mut();
-        // The ids of a worker can only repeat after four billion clients.
+        // The ids of a worker wrap around after four billion clients, so those that are still in
+        // use are skipped.
         let mut id = TrackingId::MIN;
         for _ in 0..=clients.len() {
             self.last_id.set(self.last_id.get().wrapping_add(1));

@@ -458,6 +458,7 @@ impl Clock {
     /// Sets the clock to the system time.
     pub(crate) fn refresh(&self) {
         let elapsed = self.started.elapsed();
+        // Unlike `as_micros`, this needs no 128-bit number.
         self.now_us.set(elapsed.as_secs() * 1_000_000 + u64::from(elapsed.subsec_micros()));
     }
 }

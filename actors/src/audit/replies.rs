@@ -28,7 +28,8 @@ pub(crate) fn with_result(
     }))
 }
 
-/// A command that is also recorded if it is cancelled.
+/// A command whose reply is awaited. If it is dropped before the reply, its result is unknown, so
+/// it is recorded as `sent`.
 struct Running {
     log: Arc<AuditLog>,
     entry: Option<AuditEntry>,
@@ -52,7 +53,7 @@ impl Drop for Running {
 
 /// Records a command with this reply.
 pub(crate) fn end(log: &AuditLog, entry: AuditEntry, reply: &[u8]) {
-    // The error of ACL SETUSER can quote a password.
+    // The error of ACL SETUSER can quote a password, so its text is cut at the first quote.
     let is_quoting = entry.action == "acl|setuser";
     let text = |error: &[u8]| {
         shown(

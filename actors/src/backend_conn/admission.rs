@@ -26,8 +26,8 @@ pub(super) struct Admission {
     pub(super) reply_bytes: usize,
     /// The expected bytes of the first reply to a session.
     pub(super) first_bytes: usize,
-    /// The unwritten bytes are below their limit. The windows of the sessions do not bound these bytes, since
-    /// sessions may end earlier.
+    /// The unwritten bytes are below their limit. The windows of the sessions do not bound these
+    /// bytes: a session may end while its requests are still unwritten.
     pub(super) is_writable: bool,
 }
 

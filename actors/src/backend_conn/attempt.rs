@@ -17,8 +17,8 @@ use super::{BackendConnActor, BackendRole, ConnState, ConnStatus, tracking};
 struct ConnectFinished(Result<Connected, ClientError>);
 
 impl BackendConnActor {
-    /// Whether it is time for the next attempt. The dashboard may have accepted a primary that the last
-    /// attempt has refused.
+    /// Whether it is time for the next attempt. A change of the expected primaries ends the delay
+    /// early, because the dashboard may have accepted a primary that the last attempt has refused.
     pub(super) fn may_retry(&self, now_ms: u64) -> bool {
         let is_connecting = self.retry_ms == u64::MAX;
         now_ms >= self.retry_ms
@@ -52,7 +52,9 @@ impl Handler<ConnectFinished> for BackendConnActor {
     fn handle(&mut self, finished: ConnectFinished, ctx: &mut Self::Context) {
         let target = &self.status.target;
         match finished.0 {
-            // The server's process may not have been checked, and requests are waiting to be written.
+            // The connections to this address were declared outdated after this attempt began, so
+            // it may have reached the former process. The waiting requests must not be written to
+            // it.
             Ok(_)
                 if self
                     .worker
@@ -76,7 +78,8 @@ impl Handler<ConnectFinished> for BackendConnActor {
                     self.status.become_state(ConnState::Stale);
                 }
                 self.note_outage(false);
-                // Requests that have waited for the connection are written next.
+                // Requests that have waited for the connection are written next. `is_late` makes
+                // that write record its time for them.
                 self.worker.clock.refresh();
                 self.is_late = true;
                 self.status.is_password_refused.set(false);

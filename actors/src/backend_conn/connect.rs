@@ -34,8 +34,9 @@ pub(crate) struct Connected {
     pub(super) messages: Option<Messages>,
 }
 
-/// The server's answer to SELECT if it concerns the requests for that database. Clients then get this
-/// answer, although the connection cannot be used.
+/// The server's error from the handshake if it also concerns the requests of this connection: a
+/// refusal of CLIENT TRACKING, or of SELECT for their database. Clients then get this error,
+/// although the connection cannot be used.
 pub(super) fn answer_to_requests(error: &ClientError) -> Option<Box<str>> {
     match error {
         ClientError::Refused { command, reply }

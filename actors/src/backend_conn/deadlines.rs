@@ -23,7 +23,8 @@ impl BackendConnActor {
             self.in_flight.oldest_ms().is_some_and(|ms| is_late(ms, config.backend_recv_timeout));
         let is_write_late =
             !self.out.is_empty() && is_late(self.last_io_ms, config.backend_send_timeout);
-        // The reads of a hanging replica are repeated on the primary.
+        // A replica without a lease gets a shorter time limit. Giving up early costs little,
+        // because its reads are then repeated on the primary.
         let is_hanging_replica = self.status.is_lease_over(self.worker.clock.now_us())
             && self.in_flight.oldest_ms().is_some_and(|ms| is_late(ms, UNLEASED_REPLY_TIMEOUT));
         is_reply_late || is_write_late || is_hanging_replica

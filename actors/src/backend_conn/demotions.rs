@@ -39,7 +39,8 @@ pub(crate) fn note_reply(worker: &Rc<Worker>, addr: &BackendAddr, reply: &[u8]) 
     }
     let redirects = &worker.shared.redirects;
     if worker.servers.is_cluster {
-        // Only requests without keys are not redirected.
+        // A node redirects a write with keys instead of refusing it, so this request had none. The
+        // slot table still lists the node as a primary, and may be outdated.
         return redirects.suspect();
     }
     let was_checking = redirects
@@ -65,7 +66,8 @@ async fn check(worker: Rc<Worker>, addr: BackendAddr) {
     let mut replica_answers = 0_u64;
     while worker.servers.with_slots.borrow().contains(&addr) {
         let answer = match is_replica(&worker, &addr).await {
-            // Not every user may execute INFO.
+            // Not every user may execute INFO. The role is then unknown, and the connections are
+            // replaced as if the address led to a primary.
             Err(ClientError::Refused { command, .. }) if command.starts_with("INFO") => Ok(false),
             answer => answer,
         };
@@ -82,10 +84,11 @@ async fn check(worker: Rc<Worker>, addr: BackendAddr) {
                 sleep(CHECK_PERIOD).await;
                 break;
             }
-            // The old connections still serve reads.
+            // No new connection is possible. The old ones are kept, because they still serve reads.
             Err(_) => {}
         }
         // During a failover, the first answer may come before the name or the slot table changes.
+        // So only the second answer of a replica is reported.
         if replica_answers > 1
             && !demotions
                 .change(&addr, |demotion| std::mem::replace(&mut demotion.is_replica, true))

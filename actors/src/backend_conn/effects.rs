@@ -11,7 +11,8 @@ pub(crate) const KEY_SCANS: [&str; 3] = ["hscan", "sscan", "zscan"];
 /// Whether any of these requests may change data.
 pub(crate) fn may_write(worker: &Worker, frame: &[u8]) -> bool {
     any_request(worker, frame, |args| {
-        // The proxy sends this invalid digest before it unblocks a client.
+        // The proxy sends this invalid digest before it unblocks a client. No script has it, so the
+        // request changes nothing.
         let is_own = args.get(0) == Some(b"EVALSHA") && args.get(1) == Some(b"0");
         !is_own && worker.commands.effect(args).is_write()
     })
@@ -38,8 +39,8 @@ pub(crate) fn continues_scan(worker: &Worker, frame: &[u8]) -> bool {
     })
 }
 
-/// Whether a condition holds for any request in `frame`. Also true if a request cannot be parsed. GET is
-/// skipped.
+/// Whether a condition holds for any request in `frame`. Also true if a request cannot be parsed.
+/// As a shortcut for the most common read, it is false without parsing if `frame` begins with GET.
 fn any_request(worker: &Worker, mut frame: &[u8], condition: impl Fn(&Args<'_>) -> bool) -> bool {
     if frame.starts_with(b"*2\r\n$3\r\nGET\r\n") {
         return false;
@@ -53,5 +54,6 @@ fn any_request(worker: &Worker, mut frame: &[u8], condition: impl Fn(&Args<'_>) 
         frame = frame.get(len..).unwrap_or_default();
     }
     worker.io.spans.replace(spans);
+    // Bytes are left only if the loop has stopped at a match, or at a request that it cannot parse.
     !frame.is_empty()
 }

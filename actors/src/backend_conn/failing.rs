@@ -100,6 +100,7 @@ impl BackendConnActor {
             return;
         };
         self.status.become_state(ConnState::Down);
+        // Half of the maximum leaves room for the addition.
         self.retry_ms = now_ms + u64::try_from(delay.as_millis()).unwrap_or(u64::MAX / 2);
         self.fail_everything();
     }

@@ -51,6 +51,8 @@ pub(crate) fn report_discarded(worker: &Worker, server: &BackendAddr, bytes: usi
 
 /// Calls `finish` with whether the writes that a server has answered until now are confirmed. `bytes` is the size of their replies.
 pub(crate) fn hold(worker: &Rc<Worker>, server: &BackendAddr, bytes: usize, finish: Finish) {
+    // Only large replies count against the memory limit of the proxy. `Confirmer::finish` subtracts
+    // them under the same condition.
     if bytes >= BufferGauge::STEP_BYTES {
         let buffered = &worker.shared.buffered;
         if buffered.must_close(Holder::OfRemovedData, bytes, worker.shared.clients()) {
@@ -64,6 +66,8 @@ pub(crate) fn hold(worker: &Rc<Worker>, server: &BackendAddr, bytes: usize, fini
     let mut gates = worker.servers.gates.by_origin.borrow_mut();
     let origin = (server.clone(), run_id);
     let gate = gates.entry(origin.clone()).or_default();
+    // A running confirmation does not cover this reply, because its goal may be older than the
+    // write. So if no confirmer is idle, another one starts, as far as the limit allows.
     if gate.confirmers.get() == gate.busy.get() && gate.has_turn() {
         gate.confirmers.update(|count| count + 1);
         net::spawn(Confirmer::new(Rc::clone(worker), origin, Rc::clone(gate)).run());

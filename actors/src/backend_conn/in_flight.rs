@@ -102,6 +102,7 @@ enum Entry<S> {
 pub(super) struct InFlight<S> {
     entries: VecDeque<Entry<S>>,
     requests: usize,
+    /// The encoded length of all unanswered requests, written or not.
     bytes: usize,
     /// The sum of the expected reply bytes of all runs. A run counts until its last reply has arrived.
     reply_bytes: usize,

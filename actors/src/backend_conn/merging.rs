@@ -75,7 +75,7 @@ impl HotReads {
     }
 
     /// The index of the read that a request can join. `None` if there are too many different reads.
-    fn place_of(&mut self, request: &ForwardRequest, bytes: &[u8]) -> Option<usize> {
+    fn find_or_add(&mut self, request: &ForwardRequest, bytes: &[u8]) -> Option<usize> {
         let is_equal = |read: &HotRead| {
             read.request.slot == request.slot
                 && read.request.reply.class() == request.reply.class()
@@ -149,6 +149,8 @@ fn kind_of(worker: &Worker, request: &ForwardRequest, bytes: &[u8]) -> Kind {
     kind.flatten().unwrap_or(Kind::Other)
 }
 
+/// A copy of [`super::offer`] that is not inlined, so that its code is not repeated at each call
+/// here.
 #[inline(never)]
 fn offer(conn: &mut BackendConnActor, batch: ForwardBatch) {
     super::offer(conn, batch);
@@ -174,8 +176,11 @@ pub(super) fn take_batch(conn: &mut BackendConnActor, mut batch: ForwardBatch) {
     for request in take(&mut batch.requests) {
         let bytes = request.bytes(&batch.data, &batch.parts);
         let kind = kind_of(&conn.worker, &request, bytes);
-        let place = if kind == Kind::Hot { conn.hot_reads.place_of(&request, bytes) } else { None };
+        let place =
+            if kind == Kind::Hot { conn.hot_reads.find_or_add(&request, bytes) } else { None };
         let client = batch.reply_to.id();
+        // B-5: anything but a read of one key follows all waiting reads. Such a read only follows
+        // those of its own client, except the one that it joins.
         send_before(conn, &mut batch, |index, read| {
             kind == Kind::Other || (place != Some(index) && read.has_reader(client))
         });
@@ -189,6 +194,7 @@ pub(super) fn take_batch(conn: &mut BackendConnActor, mut batch: ForwardBatch) {
     }
 }
 
+/// Adds a request to the readers of the hot read at `place`, and sends that read if it is full.
 fn join(conn: &mut BackendConnActor, batch: &mut ForwardBatch, place: usize, own: ForwardRequest) {
     let Some(read) = conn.hot_reads.0.get_mut(place) else { return };
     let request = ForwardRequest { start: 0, is_in_parts: false, ..own };

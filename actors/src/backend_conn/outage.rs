@@ -32,7 +32,8 @@ impl BackendConnActor {
         let hold_ms = self.worker.shared.expected_primaries.hold_ms_of(&target.addr);
         let is_redis_dialect = self.worker.commands.dialect() == Dialect::Redis;
         self.successor.exists = hold_ms > 0 && is_redis_dialect;
-        // The cache of a tracking client belongs to this connection.
+        // The server tracks the cached keys of a client on this connection, so the requests of a
+        // tracking client cannot move to another one.
         self.successor.keeps_requests |= self.successor.exists && target.mode.tracking.is_none();
         hold_ms
     }
@@ -60,7 +61,8 @@ impl BackendConnActor {
         self.update_successor();
         let quiet_ms = self.worker.clock.now_ms().saturating_sub(self.status.read_ms.get());
         let is_silent = self.successor.exists && late_ms.min(quiet_ms) >= SILENCE_MS;
-        // The router also depends on the other connections, so it is notified as long as the silence lasts.
+        // The router's decision also depends on the other connections to this server, which may
+        // change. So it is notified at each tick of the silence, and once at its end.
         if self.status.is_silent.replace(is_silent) || is_silent {
             self.notify_router();
         }

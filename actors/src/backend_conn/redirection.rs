@@ -111,6 +111,8 @@ pub(super) fn take_reply(
     None
 }
 
+/// Counts an error reply to the front request and notes what it says about the server. Returns
+/// where the request is sent next; `None` if the client gets the error.
 #[cold]
 fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
     ConnStatus::count(&conn.status.errors_total, 1);
@@ -139,7 +141,9 @@ fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
         Redirection::parse(reply, request.slot, &conn.status.target.addr)?
     };
     let may_have_run = match origin {
-        // See `prepare_repeated`.
+        // Without a transaction, a script may have returned this error itself. A redirected script
+        // follows an EXISTS with its keys (`prepare_repeated`): if the node has refused that, it
+        // has refused the script, too.
         None => request.is_script && (request.redirections == 0 || conn.has_accepted_keys),
         Some(origin) => origin == Origin::Unknown,
     };
@@ -154,7 +158,8 @@ fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
     let overtaken = match request.redirections {
         0 if is_transaction => conn.refused.add_before_all(client),
         0 => conn.refused.add((client, request.slot), keys(conn, run, request)),
-        // The later requests of the client wait in the router.
+        // The request was redirected before. Since then, the later requests of its client wait in
+        // the router, so none can overtake it.
         _ => Overtaken::default(),
     };
     let target = &conn.status.target;
@@ -213,6 +218,8 @@ fn has_text_of_node(redirection: &Redirection, reply: &[u8]) -> bool {
 pub(super) fn uses_transactions(conn: &mut BackendConnActor) -> bool {
     if conn.transactions.begin_check(conn.worker.clock.now_ms()) {
         let ping = ForwardRequest::own(u32::try_from(PING.len()).unwrap_or(0));
+        // The check is a PING that is marked as a script, so that it is written and read in a
+        // transaction.
         let ping = ForwardRequest { is_script: true, ..ping };
         scripts::write(&[ping], &Bytes::from_static(PING), &Bytes::new(), &mut conn.out);
         if let Some(conversion) = &mut conn.conversion {
@@ -222,7 +229,8 @@ pub(super) fn uses_transactions(conn: &mut BackendConnActor) -> bool {
         run.has_transactions = true;
         conn.in_flight.push(run);
     }
-    // A replica only runs scripts that read, which may be repeated.
+    // A replica needs no transaction: it only runs scripts that read, and repeating those does no
+    // harm.
     conn.transactions == Support::Accepted
         && conn.worker.settings.config.cluster_script_transactions
         && conn.status.target.role == BackendRole::Primary
@@ -350,7 +358,7 @@ pub(super) fn note_executed(
         return;
     }
     let Some(reply_to) = &run.reply_to else { return };
-    // A redirected request is older than all refused ones.
+    // A redirected request is older than all refused ones, so it overtakes none of them.
     for request in requests.iter().filter(|request| request.redirections == 0) {
         for client in reply_to.readers().iter().map(|reader| &reader.reply_to).chain([reply_to]) {
             conn.refused.note_executed((client.id(), request.slot), || keys(conn, run, request));

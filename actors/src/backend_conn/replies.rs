@@ -233,11 +233,13 @@ impl BackendConnActor {
         };
         let request = *request;
         let is_last = self.replies.further >= request.more_replies || request.is_unit;
-        let is_answered = piece == Piece::More || is_last;
-        if !is_answered && piece == Piece::Whole {
+        // Several replies to one request are passed on as the pieces of one reply, so the end of
+        // any but the last one becomes `Piece::More`.
+        let keeps_piece_kind = piece == Piece::More || is_last;
+        if !keeps_piece_kind && piece == Piece::Whole {
             note_demotion(self, bytes);
         }
-        let piece = if is_answered { piece } else { Piece::More };
+        let piece = if keeps_piece_kind { piece } else { Piece::More };
         let is_own = run.reply_to.is_none();
         let unanswered = run.unanswered().len();
         let elsewhere = take_reply(self, bytes, piece);
@@ -271,7 +273,7 @@ impl BackendConnActor {
             });
         }
         if piece == Piece::More {
-            self.replies.further += u16::from(!is_answered);
+            self.replies.further += u16::from(!keeps_piece_kind);
             return Ok(());
         }
         self.replies.answer_front();
@@ -350,7 +352,8 @@ impl BackendConnActor {
 
     /// Handles the reply to a request of the connection itself, such as the read that checks a stale replica.
     fn take_own_reply(&mut self, reply: &[u8]) {
-        // The reply to ASKING comes between those to EXISTS and to the script.
+        // The reply to ASKING comes between those to EXISTS and to the script. So a status reply
+        // must not overwrite the result of EXISTS, which is an integer if the node serves the keys.
         if !reply.starts_with(b"+") {
             self.has_accepted_keys = reply.starts_with(b":");
         }
@@ -385,6 +388,7 @@ fn take_short(
         return 0;
     }
     let Some(run) = conn.in_flight.front_run() else { return 0 };
+    // `Stage::Multi` is also the stage outside any transaction.
     if run.has_transactions || conn.replies.stage != Stage::Multi {
         return 0;
     }

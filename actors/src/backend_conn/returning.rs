@@ -30,7 +30,8 @@ use crate::stats::slow_log::Stamps;
 struct Written {
     reply_to: ReplyTo,
     request: ForwardRequest,
-    /// The bytes of its batch, if it is a read and they were kept.
+    /// The bytes of its batch, if it is a read and they were kept. A request without them counts as
+    /// a write.
     read: Option<(Bytes, Bytes)>,
     /// The client has received a part of the reply.
     is_begun: bool,

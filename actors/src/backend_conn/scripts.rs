@@ -48,14 +48,15 @@ pub(super) enum Support {
 }
 
 impl Support {
-    /// The node may have refused a transaction. The node is checked before the next script.
+    /// Notes that the node may have refused a transaction. The time 0 makes the check due at once,
+    /// before the next script.
     pub(super) fn note_refusal(&mut self) {
         if *self == Self::Accepted {
             *self = Self::Refused { check_ms: 0 };
         }
     }
 
-    /// Whether to check the node now.
+    /// Whether to check the node now. If so, the next check is scheduled.
     pub(super) fn begin_check(&mut self, now_ms: u64) -> bool {
         let is_due = matches!(*self, Self::Refused { check_ms } if now_ms >= check_ms);
         if is_due {

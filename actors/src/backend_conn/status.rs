@@ -133,7 +133,7 @@ pub(crate) struct ConnStatus {
     pub(super) is_unresponsive: Cell<bool>,
     /// The backend should be a primary, but is a replica. It still gets requests.
     pub(super) is_demoted: Cell<bool>,
-    /// The oldest request in flight may wait for a script.
+    /// The oldest request in flight has waited so long that a script may be blocking the server.
     pub(super) is_late: Cell<bool>,
     /// Set while the connection has lost its primary: the time until which new requests may wait for a
     /// successor (`router/outages.rs`).

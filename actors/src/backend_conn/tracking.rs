@@ -116,7 +116,8 @@ pub(super) fn begin_tracking(
         tracking.reader = Some(reader.abort_handle());
     }
     if std::mem::take(&mut tracking.is_outdated) {
-        // The next attempt uses the new options.
+        // The handshake has used the old options, so the connection is closed. The next attempt
+        // uses the new ones.
         conn.lose(&Loss::Closed, ctx);
     }
 }

@@ -103,6 +103,7 @@ impl Waiting {
                 None => false,
             };
             if is_admitted {
+                // The other queue comes first next time, so that neither starves.
                 self.is_sized_first = !is_sized;
                 let waiter = queue.pop_front();
                 if let Some(Waiter::Batch(batch)) = &waiter {

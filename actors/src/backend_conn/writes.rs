@@ -33,7 +33,8 @@ impl BackendConnActor {
         if !batch.requests.iter().any(is_write) {
             return true;
         }
-        // The migrator asks the gate itself, and copies keys for reads, too.
+        // Writes to a source are not refused here: the migrator asks the gate itself, and it also
+        // has to move keys for reads.
         let target = &self.status.target;
         if target.role == BackendRole::Source
             || !self.worker.shared.in_sync.refuses_writes(&target.addr)
@@ -55,6 +56,8 @@ impl BackendConnActor {
     /// replies arrive, because the server may execute a request long after it was sent.
     #[inline(always)]
     pub(super) fn is_gated(&self, run: &Run<ReplyTo>) -> bool {
+        // Once pieces of a reply are collected, its rest must follow them, even if writes are no
+        // longer durable.
         self.pieces.bytes.get() > 0
             || (self.worker.shared.in_sync.is_on()
                 && !run.only_reads
@@ -68,11 +71,11 @@ impl BackendConnActor {
         let bytes = self.pieces.bytes.take() + batch.data.len() + size_of_val(&batch.replies[..]);
         let limit = self.worker.settings.config.session_output_bytes_max;
         let fits = limit == 0 || bytes <= limit;
-        let is_open = batch.replies.last().is_some_and(|reply| reply.piece == Piece::More);
+        let is_incomplete = batch.replies.last().is_some_and(|reply| reply.piece == Piece::More);
         // A slice would keep the whole buffer of its read.
         batch.data = if fits { Bytes::copy_from_slice(&batch.data) } else { Bytes::new() };
         self.pieces.batches.borrow_mut().push(batch);
-        if is_open {
+        if is_incomplete {
             return self.pieces.bytes.set(bytes);
         }
         if !fits {

@@ -36,7 +36,7 @@ pub(crate) struct Recording {
     pub(crate) started_unix_ms: u128,
     started: Instant,
     stopped: Option<Instant>,
-    /// The totals of all requests at the start, and at the end.
+    /// The time and the bytes of all requests: at the start, and at the end.
     totals: [(u64, u64); 2],
     /// The cost of the keys in the selected slots.
     selected: Cost,

@@ -111,6 +111,8 @@ impl OutBuffer {
         }
     }
 
+    /// The largest piece that is copied. It is larger while the socket is full, because a shared
+    /// piece would then keep the chunk of its read for long.
     fn copy_bytes_max(&self) -> usize {
         if self.is_stalled { WAITING_COPY_BYTES_MAX } else { COPY_BYTES_MAX }
     }
@@ -285,6 +287,7 @@ impl OutBuffer {
         }
     }
 
+    /// Turns the unwritten bytes of the tail into a segment, so that a new segment can follow them.
     fn seal_tail(&mut self) {
         if self.tail.len() == self.tail_written {
             self.tail.clear();

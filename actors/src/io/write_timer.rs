@@ -57,6 +57,8 @@ impl WriteTimer {
 
 impl Delays {
     fn entry(&mut self, id: DelayId) -> Option<&mut Option<(Instant, Waker)>> {
+        // The number of an expired delay is below `first`. The difference then wraps around to an
+        // index beyond the entries.
         self.entries.get_mut(id.0.wrapping_sub(self.first))
     }
 

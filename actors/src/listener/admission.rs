@@ -111,7 +111,8 @@ impl Admission {
         let peer = client.peer;
         let is_balanced = port != Port::Unix && self.load_balancers.contains(peer.ip());
         let has_handshake = is_balanced || port == Port::Tls;
-        // After a handshake, the client can read the reason.
+        // A client with a handshake is refused only after it, in `admit`, because only then can it
+        // read the reason.
         let refusal = if has_handshake { None } else { self.refusal(peer) };
         if let Some(text) = refusal.or_else(|| self.lack_of_descriptors(client.io.as_raw_fd())) {
             if port != Port::Tls {
@@ -184,7 +185,8 @@ impl Admission {
             )))
         };
         match timeout(limit, handshakes).await.unwrap_or_else(late) {
-            // Health checks only connect.
+            // `NotConnected` means that the peer has left without sending anything. Health checks
+            // do that, so it is no failure.
             Err(error) if error.kind() != io::ErrorKind::NotConnected => {
                 self.note_failure(peer, &error);
             }
@@ -214,13 +216,15 @@ impl Admission {
     fn refusal(&self, peer: SocketAddr) -> Option<&'static str> {
         if !self.shared.lifecycle.has_started() {
             debug!(self.log, "client refused: not online"; "peer" => %peer);
-            // A load balancer may not have noticed the restart of this proxy.
+            // A load balancer may not have noticed the restart of this proxy, and still send
+            // clients. LOADING is what they would get from a Redis that restarts.
             let is_loading = self.shared.disconnects_on_failure();
             return Some(if is_loading { text::LOADING_NOT_ONLINE } else { text::NOT_ONLINE });
         }
         let limit = self.shared.settings.config.proxy_max_clients;
         let clients = self.shared.clients();
-        // The clients whose places were claimed count until their worker has closed them.
+        // A client whose place was claimed still counts until its worker has closed it. So the
+        // count may exceed the limit for a moment, by at most half.
         if clients < limit || (clients <= limit + limit / 2 && self.claim_place()) {
             return None;
         }
@@ -243,6 +247,8 @@ impl Admission {
         true
     }
 
+    /// The error for a client whose descriptor is a reserved one. If descriptors are scarce, this
+    /// also closes a waiting client or the oldest handshake to free one.
     fn lack_of_descriptors(&self, descriptor: RawFd) -> Option<&'static str> {
         let are_few_left = self.shared.places.note_descriptor(descriptor);
         if are_few_left {
@@ -273,7 +279,8 @@ impl Admission {
             .counters
             .iter()
             .map(|worker| (worker.clients.load(Ordering::Relaxed) as u64, worker.busy.value()));
-        // A worker receives the messages of a Redis Cluster from one node, which must stay the same.
+        // A worker receives the messages of a Redis Cluster from one node. For a subscriber that is
+        // handed over, this node must stay the same, so it gets the worker with its old index.
         let subscriber = handed.as_ref().and_then(|handed| handed.subscriber.as_ref());
         let index = subscriber
             .filter(|subscriber| subscriber.subscriptions.source.is_some())

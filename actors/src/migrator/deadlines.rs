@@ -1,4 +1,5 @@
-//! Restores the deadlines that `MIGRATE` has delayed, before requests use their keys.
+//! Restores the deadlines that `MIGRATE` has delayed, before requests use their keys. `MIGRATE`
+//! sends the remaining time to live, so a key would expire later by the time of its transfer.
 //!
 //! The questions for the deadlines precede `MIGRATE` on its connection, so only keys that expire need another
 //! round trip. If the correction fails, copied keys stay on their source for another attempt, and moved ones

@@ -91,13 +91,14 @@ impl Handler<Confirmed> for MigratorActor {
 impl MigratorActor {
     /// Begins to release keys whose current values the target has. `first` is the side that confirms next.
     pub(super) fn begin_release(&mut self, lane: &LaneId, keys: Vec<Key>, first: Side) {
-        // The slot of any other key may have been updated.
-        let is_open = |key: &Key| {
+        // Only keys for which a request of this migration waits are released. A waiting request
+        // delays the update of its slot; the slot of any other key may have been updated already.
+        let needs_release = |key: &Key| {
             let waiting = self.queues.first(key).and_then(|id| self.queues.payload(id));
             waiting.is_some_and(|waiting| waiting.migration == lane.migration)
                 && self.queues.state(key) != Some(KeyState::Released)
         };
-        let keys = Keys::from_iter(keys.into_iter().filter(is_open));
+        let keys = Keys::from_iter(keys.into_iter().filter(needs_release));
         if keys.is_empty() {
             return;
         }
@@ -180,7 +181,8 @@ impl MigratorActor {
 
     fn only_reads(&self, id: EntryId) -> bool {
         self.queues.payload(id).is_some_and(|waiting| {
-            // With EXISTS, a dedicated connection has its keys moved before it writes.
+            // A dedicated connection sends EXISTS to have its keys moved before it writes, so
+            // EXISTS counts as a write. The third line of an encoded request is its command.
             let is_exists = waiting.frame.split(|byte| *byte == b'\n').nth(2) == Some(b"EXISTS\r");
             !is_exists && !crate::backend_conn::effects::may_write(&self.worker, &waiting.frame)
         })

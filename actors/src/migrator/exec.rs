@@ -45,6 +45,7 @@ impl MigratorActor {
         let Some((database, key)) = self.queues.keys(id).first().cloned() else {
             return;
         };
+        debug_assert!(self.queues.is_first(id), "N-3: no earlier request waits for its keys");
         let wrapped = self.worker.with_args(&frame, |args| wire::exec_wrapper(&key, args));
         self.worker.counters.key_moves_total.add(1);
         let command = SourceCommand::Exec(id);
@@ -130,6 +131,7 @@ impl MigratorActor {
         } else if waiting.tries < IMMEDIATE_TRIES {
             self.exec(id);
         } else {
+            // The delay grows by 1 ms with each try.
             let delay = Duration::from_millis(u64::from(waiting.tries).min(RETRY_DELAY_MAX_MS));
             waiting.is_executing = true;
             // BOUND: one timer for the first request of a key.

@@ -1,4 +1,5 @@
-//! Decides which keys a source moves to a target next, and when.
+//! Decides which keys a source moves to a target next, and when. A *lane* is the queue of keys for
+//! one migration, database and method.
 //!
 //! A `MIGRATE` blocks its source, so only one is in flight. Keys that are requested meanwhile are moved
 //! together by the next one. When a source cannot reach the target, it gets no further commands for a
@@ -119,7 +120,8 @@ impl Lane {
         Some(keys)
     }
 
-    /// Uses the last check of the target for a command. Returns the reason if no keys can move.
+    /// Applies the last check of the target to a command, which uses up a check that is valid for
+    /// one move. Returns the reason if no keys can move.
     pub(super) fn use_target(&mut self) -> Option<String> {
         match &self.target {
             TargetState::Closed { text, .. } => return Some(text.clone()),

@@ -30,6 +30,7 @@ impl Migration {
         let replaces = !source.keeps_target && !assignment.is_switched;
         let target = assignment.primary.clone()?;
         let is_semi_async = match method {
+            // In Codis, forward method 0 is sync, and 1 is semi-async.
             MigrationMethod::Auto => assignment.forward_method == 1,
             MigrationMethod::SemiAsync => true,
             MigrationMethod::Sync | MigrationMethod::Migrate => false,

@@ -356,7 +356,8 @@ impl MigratorActor {
 
     pub(super) fn take_move_reply(&mut self, sent: SentMove, reply: &[u8]) {
         let SentMove { lane: ref lane_id, keys, sent_ms, copies } = sent;
-        // The side that confirms first, if the keys were only copied.
+        // The side that confirms first, if the keys were only copied. With NOKEY, the target has
+        // got nothing, so only the replicas of the source have to confirm.
         let side = if reply.starts_with(b"+NOKEY") { Side::Source } else { Side::Target };
         let confirmer = copies.then_some(side);
         let now_ms = self.worker.clock.now_ms();
@@ -365,10 +366,11 @@ impl MigratorActor {
         lane.end_command();
         let had_user =
             lane_id.migration.has_source_user && !std::mem::take(&mut lane.lacks_source_user);
-        // After a failed login, the target closes the connection if a key is large.
+        // After a failed login, the target closes the connection if a key is large. The source then
+        // reports a write error, as for a timeout, but before `migration_timeout` has passed.
         let is_early = u128::from(now_ms.saturating_sub(sent_ms))
             < self.worker.settings.config.migration_timeout.as_millis();
-        let is_login = |text: &str| {
+        let is_login_failure = |text: &str| {
             text.contains("WRONGPASS") || (is_early && text.contains("writing to target"))
         };
         match MoveReply::decode(method, reply) {
@@ -376,13 +378,16 @@ impl MigratorActor {
                 Some(side) => self.begin_release(lane_id, keys, side),
                 None => self.release_keys(&keys),
             },
-            // The target has restarted, or the dashboard has another password than this proxy.
+            // The target does not accept the source's own user: it has restarted, or the dashboard
+            // has another password than this proxy. The keys are tried again with the proxy's
+            // credentials.
             MoveReply::Failed(text) | MoveReply::Unreachable(text)
-                if had_user && is_login(&text) =>
+                if had_user && is_login_failure(&text) =>
             {
                 lane.lacks_source_user = true;
                 lane.add_single(keys);
             }
+            // The error does not say which key has caused it, so each key is tried alone.
             MoveReply::TargetHasKey | MoveReply::Failed(_) if keys.len() > 1 => {
                 lane.add_single(keys);
             }
@@ -395,7 +400,9 @@ impl MigratorActor {
             MoveReply::Unreachable(text) => {
                 let mut failed = keys;
                 if is_early && method == MoveMethod::Migrate {
-                    // The target does not hang. It closes the connection for a key that is too large, for example.
+                    // The error came before the timeout, so the target does not hang, and the lane
+                    // need not pause. The target closes the connection for a key that is too large,
+                    // for example.
                     lane.target = TargetState::Closed {
                         until_ms: now_ms + MOVE_PAUSE_MS,
                         text: text.clone(),
@@ -453,7 +460,8 @@ impl MigratorActor {
     pub(super) fn release_keys(&mut self, keys: &[Key]) {
         for key in keys {
             self.queues.set_state(key, KeyState::Released);
-            // A slot without waiting requests may have been filled since, so its keys are not remembered.
+            // A key is only remembered if a request waits for it. Otherwise nothing has delayed the
+            // update of its slot, and the release may belong to a migration that has ended.
             if self.queues.is_waited_for(key) {
                 self.remember(key);
             }
@@ -461,6 +469,8 @@ impl MigratorActor {
         self.advance(keys.iter().cloned().collect());
     }
 
+    /// Remembers a released key, so that later requests need not ask the source. A full set is
+    /// emptied, which only costs further questions.
     pub(super) fn remember(&mut self, key: &Key) {
         if self.released.len() >= RELEASED_KEYS_MAX {
             self.released.clear();
@@ -482,6 +492,8 @@ fn encode_move(
     let target = &lane.migration.target;
     let timeout = settings.config.migration_timeout;
     if let (MoveMethod::Sync, Some((_, key))) = (lane.method, keys.first()) {
+        // The reply releases all keys of the command, so none may be left out.
+        debug_assert_eq!(keys.len(), 1, "SLOTSMGRTTAGONE names only one key");
         return wire::tag_one(target, timeout, key);
     }
     let credentials = settings.credentials_of(target);

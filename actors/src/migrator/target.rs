@@ -64,7 +64,8 @@ pub(super) fn take_target_reply(migrator: &mut MigratorActor, id: LaneId, reply:
     let now_ms = migrator.worker.clock.now_ms();
     let memory = ServerMemory::parse(&String::from_utf8_lossy(reply));
     let is_guarded = memory.evicts && !id.migration.allows_eviction;
-    // The source connects to the target itself, and would also send keys to a new process.
+    // The source connects to the target itself, and would also send keys to a restarted process.
+    // The proxy's connection checks the run id, so a check before each move notices a restart.
     let expected = migrator.worker.shared.expected_primaries.run_id_of(&id.migration.target);
     let is_for_one_move = is_guarded || expected.is_some();
     migrator.lanes.entry(&id).target = if is_guarded && memory.room() == Some(0) {

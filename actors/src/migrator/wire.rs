@@ -171,6 +171,7 @@ impl ExecReply {
             return Self::Failed(format!("should be array, but got {}", type_name(reply.first())));
         };
         let line = rest.iter().position(|byte| *byte == b'\r').unwrap_or(rest.len());
+        // The second element follows the CRLF of the first one.
         let second = reply.len() - rest.len() + line + 2..reply.len();
         match rest.get(..line) {
             Some(b"0") => Self::Released,

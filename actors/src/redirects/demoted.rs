@@ -13,6 +13,7 @@ use tokio::time::Instant;
 /// The primaries that have refused writes or whose connections are outdated, for all workers.
 #[derive(Debug, Default)]
 pub(crate) struct Demotions {
+    /// Lets readers skip the lock as long as no server has an entry.
     has_entries: AtomicBool,
     servers: Mutex<HashMap<BackendAddr, Demotion>>,
 }
@@ -22,7 +23,8 @@ pub(crate) struct Demotions {
 pub(crate) struct Demotion {
     /// New connections reach a replica, too.
     pub(crate) is_replica: bool,
-    /// When a new connection has last reached a primary after a refusal.
+    /// Connections that were opened before this time are outdated. It is set, for example, when a
+    /// new connection reaches a primary after a refusal.
     pub(crate) replaced: Option<Instant>,
     pub(crate) is_checking: bool,
 }

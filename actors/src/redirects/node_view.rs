@@ -69,7 +69,8 @@ impl NodeView {
             let has_flag = |name| flags.split(',').any(|flag| flag == name);
             let mut node =
                 Node { id: (*id).to_owned(), is_primary: has_flag("master"), ..Node::default() };
-            // The replicas of Valkey show the marks of their primary.
+            // The replicas of Valkey show the marks of their primary, so only the lines of
+            // primaries count.
             if node.is_primary {
                 node.epoch = epoch.parse().unwrap_or(0);
                 for word in slots {
@@ -142,6 +143,8 @@ pub(crate) fn combine(views: &[(BackendAddr, NodeView)]) -> Result<Claims, Vec<&
     for (place, node) in &nodes {
         for range in &node.ranges {
             for slot in slots.get_mut(range.clone()).unwrap_or_default() {
+                // The nodes are sorted by epoch. So of two claims the higher one becomes the
+                // primary, and the lower one the source.
                 slot.source = slot.primary.replace(*place);
             }
         }

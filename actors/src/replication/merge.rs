@@ -88,7 +88,8 @@ impl Merge {
                 }
                 return Ok(());
             }
-            // The replica answers to the proxy, not to the servers.
+            // REPLCONF asks for an acknowledgement. The replica would send it to the proxy, not to
+            // the server, so it is dropped.
             b"replconf" => return Ok(()),
             // All servers send these commands, so only those of the first server are kept.
             b"ping" | b"function" if index != 0 => return Ok(()),

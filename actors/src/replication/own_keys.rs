@@ -21,7 +21,8 @@ pub(super) struct OwnKeys<'s> {
 
 impl OwnKeys<'_> {
     pub(super) fn has(&self, database: u32, key: &[u8]) -> bool {
-        // A Redis Cluster moves keys without the proxy.
+        // A Redis Cluster moves keys without the proxy, whose slot table may be outdated. So every
+        // key of a node counts.
         self.worker.servers.is_cluster || {
             let slot =
                 self.worker.current_slot_of(u16::try_from(database).unwrap_or(u16::MAX), key);

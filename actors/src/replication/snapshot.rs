@@ -45,6 +45,8 @@ fn version(header: &[u8]) -> Option<u32> {
 /// replicas of this server without a new snapshot, although they lack the keys of the others. Unknown properties
 /// are ignored.
 pub(super) fn hide_replication_id(data: &mut [u8]) {
+    // The opcode of a property, the length of its name, and the name. Both names are equally long,
+    // so the file keeps its length.
     const NAME: &[u8] = b"\xfa\x07repl-id";
     const HIDDEN: &[u8] = b"\xfa\x07no-repl";
     let found = data.windows(NAME.len()).take(PROPERTIES_BYTES_MAX).position(|at| at == NAME);

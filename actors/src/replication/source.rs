@@ -88,6 +88,8 @@ impl<'s> Source<'s> {
         }
         self.header = self.data.split_to(HEADER_BYTES).freeze();
         let entries = len.checked_sub((HEADER_BYTES + END.len()) as u64).ok_or(UnknownFormat)?;
+        // The properties and functions of all servers but the first are skipped. Their length is
+        // not known in advance, so twice as much is read until they are complete.
         let mut awaited = PROPERTIES_BYTES_MAX as u64;
         let skipped = loop {
             while (self.data.len() as u64) <= awaited.min(entries) {

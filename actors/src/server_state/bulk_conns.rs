@@ -1,4 +1,4 @@
-//! Whether deep sessions can leave the shared connections (`session/bulk.rs`).
+//! Whether sessions with a deep pipeline can leave the shared connections (`session/bulk.rs`).
 //!
 //! A server may refuse further connections, for example at its `maxclients`, while the shared one still works. So sessions only ask for
 //! the other connections, and use them when the router has opened all of them.

@@ -82,7 +82,7 @@ impl BusyServers {
         refusals.all(|refusal| refusal.is_some()).then_some(first)
     }
 
-    /// Whether a task may start for a server.
+    /// Whether a task may start for a server. If so, the task counts as running.
     fn begin(&self, addr: &BackendAddr, now_ms: u64) -> bool {
         let mut list = self.list();
         let Some(server) = list.iter_mut().find(|server| server.addr == *addr) else {
@@ -105,7 +105,8 @@ impl BusyServers {
         if let Some(server) = list.iter_mut().find(|server| server.addr == *addr) {
             server.is_checking = refusal.is_some();
             if server.refusal.is_some() {
-                // The next script may begin at once.
+                // The server was busy, and its next script may begin at once. So the next check
+                // need not wait for the period.
                 server.next_ms = 0;
             }
             server.refusal = refusal;

@@ -60,7 +60,8 @@ impl ConnectionName {
         let name = self.get().as_bytes();
         let request = [b"CLIENT", &b"SETNAME"[..], name];
         let mut answer = client.execute(&request).await;
-        // A promotion closes all connections once.
+        // A promotion closes all connections once. So one lost connection does not prove that the
+        // name was refused, and it is tried again.
         if matches!(answer, Err(ClientError::Io(_) | ClientError::Closed)) {
             client = connect().await?;
             answer = client.execute(&request).await;

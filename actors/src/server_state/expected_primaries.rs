@@ -38,7 +38,7 @@ pub struct ExpectedPrimaries(Mutex<State>);
 struct State {
     expectation: Option<Expectation>,
     changes: u64,
-    /// Another process gets the fills.
+    /// A hot restart has replaced this process, so the slot updates go to the new one.
     is_replaced: bool,
 }
 
@@ -113,7 +113,7 @@ impl ExpectedPrimaries {
     ) -> Result<(), ClientError> {
         let Some(expected) = self.run_id_of(addr) else { return Ok(()) };
         let info = match client.info("server").await {
-            // Not every user may execute INFO.
+            // Not every user may execute INFO. The server is then used unchecked.
             Err(ClientError::Refused { .. }) => return Ok(()),
             info => info?,
         };

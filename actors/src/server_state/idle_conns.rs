@@ -54,8 +54,9 @@ pub(crate) struct OpenConn {
 }
 
 impl IdleConns {
-    /// Closes the connections that have been idle for too long, and those to servers that are not used. Nothing would show that the
-    /// machine of such a server has been replaced before it gets slots again.
+    /// Closes the connections that have been idle for too long, and those to servers without slots.
+    /// The machine of such a server may be replaced unnoticed, and its old connections would be
+    /// dead when it gets slots again.
     pub(crate) fn close_idle(&self, is_used: impl Fn(&BackendAddr) -> bool) {
         let now = Instant::now();
         self.conns.borrow_mut().retain(|(server, _), idle| {

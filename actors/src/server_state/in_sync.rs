@@ -16,6 +16,7 @@ use super::probes::Probes;
 #[derive(Debug, Default)]
 pub struct InSyncSets {
     is_on: AtomicBool,
+    /// An import restricts what clients may do.
     is_closed: AtomicBool,
     table: RwLock<InSyncTable>,
     /// Notified after each change. A `watch` would wake in a random order, which the simulation cannot repeat.
@@ -95,7 +96,8 @@ impl InSyncSets {
         self.table().form.clone()
     }
 
-    /// Uses these sets for all replies from now on. Returns true until [`Self::settle`] was called for them.
+    /// Uses these sets for all replies from now on. Returns whether another process of this proxy
+    /// may still use earlier sets, which is so until [`Self::settle`] is called for these.
     ///
     /// # Errors
     /// An address is invalid.

@@ -48,6 +48,8 @@ impl PrimaryLosses {
     /// The mark for a client that another process has handed over. This process may have seen a
     /// sign before the old one, so all its signs count.
     pub(crate) fn mark_of(writes: HandedWrites) -> Option<NonZeroU64> {
+        // `MIN` is the mark before the first sign, so any sign makes it differ. `MAX` never equals
+        // the current mark.
         match writes {
             HandedWrites::Confirmed => None,
             HandedWrites::Unconfirmed => Some(NonZeroU64::MIN),

@@ -45,6 +45,8 @@ impl Probes {
         let Some(primary) = last(&group.primary).filter(|seen| seen.is_primary) else {
             return false;
         };
+        // Under load, a healthy replica is always a little behind, so it is compared with the
+        // primary's offset of the round before.
         let goal = rounds.earlier.get(&group.primary).and_then(Option::as_ref).unwrap_or(primary);
         let has_goal = |seen: &Sighting| seen.has_reached(&primary.history, goal.offset);
         group.awaited.iter().all(|(addr, run_id)| {

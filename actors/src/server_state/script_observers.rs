@@ -20,5 +20,6 @@ pub(crate) struct WatchRequests {
     pub(crate) has_begun: watch::Sender<bool>,
     /// The calls that the observer waits for, each with its first key.
     pub(crate) awaited: RefCell<Vec<(ScriptName, Vec<u8>)>>,
+    /// When a call was last requested or observed. The observer ends some time after that.
     pub(crate) last: Cell<Instant>,
 }

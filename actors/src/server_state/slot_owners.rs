@@ -33,6 +33,7 @@ impl SlotOwners {
         primaries: impl Iterator<Item = Option<&'a BackendAddr>>,
         names: &BackendNames,
     ) {
+        // Neighbouring slots mostly have the same primary, so its id is looked up once per range.
         let mut last: (Option<&BackendAddr>, Option<BackendId>) = (None, None);
         let owners = primaries.map(|primary| {
             if last.0 != primary {

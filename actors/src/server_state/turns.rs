@@ -49,7 +49,8 @@ impl<W> Default for Queue<W> {
 }
 
 impl<W: Clone + PartialEq> Queue<W> {
-    /// Takes a direction, or adds it to the queue.
+    /// Takes a turn for a direction and returns true, or adds the direction to the queue. Earlier
+    /// waiters count as if they were in flight, so that later ones cannot starve them.
     fn take(&mut self, direction: &Direction, who: &W) -> bool {
         let place = self.waiting.iter().position(|(of, waiter)| of == direction && waiter == who);
         let before = self.waiting.iter().take(place.unwrap_or(self.waiting.len()));

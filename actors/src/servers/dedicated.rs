@@ -90,7 +90,8 @@ impl DedicatedConn {
             None if !worker.shared.places.has_free_descriptor() => {
                 return Err(report_lack_of_files(&worker, &key.0));
             }
-            // The handshake with a server that hangs must not delay its failover.
+            // A failover waits for this reservation, so the handshake with a server that hangs ends
+            // when the reservation is recalled.
             None => tokio::select! {
                 biased;
                 conn = open_conn(&worker, &key.0, key.1, limit) => conn?,
@@ -329,6 +330,7 @@ impl DedicatedConn {
                     if let Ok(OpenConn { mut client, .. }) = opened.await
                         && client.send(&request).await.is_ok()
                     {
+                        // The replies to `AFTER_PAUSE` and to CLIENT UNBLOCK.
                         for _ in 0..2 {
                             let _ = within(limit, client.read_encoded()).await;
                         }
@@ -341,7 +343,8 @@ impl DedicatedConn {
             }
         };
         let reply = async {
-            // Without a lease, the server is given up at once, although it may have taken an element.
+            // Without a lease, `read` would give the server up at once. But it may have taken an
+            // element, which would then be lost, so the reply gets a last moment to arrive.
             if self.worker.shared.lease.is_over(self.worker.clock.now_us()) {
                 return within(LAST_REPLY_TIMEOUT, self.conn.client.read_encoded()).await;
             }
@@ -415,6 +418,7 @@ impl Shared {
 
 /// Whether a reply shows that the server is a replica. The error of a script is within the reply to EXEC.
 fn is_of_replica(reply: &[u8]) -> bool {
+    // A shortcut: all these errors contain a `-`.
     if memchr::memchr(b'-', reply).is_none() {
         return false;
     }
@@ -459,6 +463,8 @@ pub(super) async fn open_conn(
     let opened = Instant::now();
     let opening = async {
         let mut opened = connect::open(&target, &worker.shared).await?;
+        // Without CLIENT SETNAME, the handshake may have read no reply, so a full server would go
+        // unnoticed.
         if worker.shared.connection_name.is_refused_by(addr) {
             check_accepted(&mut opened.0).await?;
         }

@@ -46,6 +46,7 @@ impl Servers {
                     return self.worker.servers.idle_conns.close_all(&addr);
                 }
                 Some((asked, _)) if asked.elapsed() < PERIOD => {}
+                // Another command of this worker is asking already. If not, this one begins to ask.
                 _ if std::mem::replace(&mut reached.is_asking, true) => {}
                 _ => drop(net::spawn(self.clone().ask_run_id(addr.clone()))),
             }

@@ -39,7 +39,8 @@ impl Servers {
         }
         let mut reserved = ReservedServers::default();
         for (_, slots) in &owners {
-            // A reservation may wait for a change of the slots, which waits for an earlier one.
+            // The new reservation may wait for a slot update, which in turn waits for one of the
+            // earlier reservations. Giving up when one is recalled avoids this deadlock.
             let reservation = tokio::select! {
                 reservation = self.reserve(slots) => reservation?,
                 () = reserved.recalled() => return Err(RequestFailure::HeldTooLong),

@@ -85,6 +85,8 @@ impl ScriptMonitor {
                 waiting.extend(timeout(TICK, self.requests.recv()).await.ok().flatten());
             }
             waiting.extend(std::iter::from_fn(|| self.requests.try_recv().ok()));
+            // Only the lines from before the PING are due: the commands of all scripts that precede
+            // them have arrived with its reply.
             let mut due = waiting.len();
             let commands = self.read_all().await;
             // ORDER: a script is reported before it is sent, so its line has arrived by now.
@@ -133,6 +135,7 @@ async fn read_commands(conn: &mut RedisClient) -> Result<Vec<u8>, ClientError> {
     let mut lines = Vec::new();
     while lines.len() <= ROUND_BYTES_MAX {
         let line = conn.read_encoded().await?;
+        // A line of MONITOR begins with `+` and a time. Anything else is the reply to PING.
         if !line.get(1).is_some_and(u8::is_ascii_digit) {
             return Ok(lines);
         }

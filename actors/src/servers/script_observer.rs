@@ -145,7 +145,7 @@ impl ScriptObserver {
     }
 
     async fn read(&mut self, mut conn: RedisClient) -> Result<(), ClientError> {
-        let mut is_asking = false;
+        let mut awaits_pong = false;
         for _ in 0..LINES_MAX {
             let is_awaiting = !self.watch_requests.awaited.borrow().is_empty();
             let end = self.watch_requests.last.get() + if is_awaiting { WAIT_MAX } else { LINGER };
@@ -154,8 +154,10 @@ impl ScriptObserver {
             }
             let Ok(line) = timeout_at(end, conn.read_encoded()).await else { continue };
             let line = line?;
-            is_asking &= line.get(1).is_some_and(u8::is_ascii_digit);
-            // A server answers BUSY in the middle of a script.
+            // A line of MONITOR begins with `+` and a time. Anything else is the reply to PING.
+            awaits_pong &= line.get(1).is_some_and(u8::is_ascii_digit);
+            // A server answers PING with BUSY in the middle of a script. That reply must not count
+            // as the end of the call.
             if line.starts_with(b"-") {
                 break;
             }
@@ -164,8 +166,9 @@ impl ScriptObserver {
             } else if parse(&line, |line| self.take(line)).is_none() {
                 self.call = None;
             }
-            // The reply follows the last command of the call.
-            if self.call.is_some() && !std::mem::replace(&mut is_asking, true) {
+            // MONITOR does not show the end of a call. The reply to a PING does, because it follows
+            // the last command of the call.
+            if self.call.is_some() && !std::mem::replace(&mut awaits_pong, true) {
                 conn.send(PING).await?;
             }
         }

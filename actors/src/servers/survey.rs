@@ -1,4 +1,5 @@
-//! Finds the servers that have keys now, for commands over all keys.
+//! Finds the servers that have keys now, for commands over all keys. This search is called a
+//! *survey*.
 //!
 //! Without a Redis Cluster, these are the servers of the slot table. The nodes of a cluster exchange slots without
 //! notifying the proxy, and never redirect such commands. So the proxy asks the primaries of its table, and then the nodes
@@ -84,7 +85,8 @@ pub(crate) async fn survey(servers: &Servers) -> Result<ServerList, SurveyError>
             }
             Err(error) if pauses == PAUSES_MAX => return Err(error),
             Err(SurveyError::UnknownNode) => redirects.suspect(),
-            // The proxy disconnects from nodes without slots.
+            // The slot table has changed meanwhile. The proxy disconnects from nodes that have lost
+            // their slots, which may have caused the error, so the survey is repeated.
             Err(_) if servers.list_for_keys().await.is_ok_and(|now| now.epoch != table.epoch) => {}
             Err(error) => return Err(error),
         }

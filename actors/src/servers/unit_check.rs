@@ -31,6 +31,8 @@ async fn check(worker: Rc<Worker>, server: BackendId) {
     }
 }
 
+/// Runs an empty transaction. HELLO without arguments only succeeds since Redis 6.2, so it checks
+/// the version.
 async fn run_transaction(mut client: RedisClient) -> Result<(), ClientError> {
     for command in [&b"HELLO"[..], b"MULTI", b"EXEC"] {
         client.execute(&[command]).await?;

@@ -163,6 +163,7 @@ fn bin_of(latency_us: u64) -> usize {
     let Some(doubling) = latency_us.checked_ilog2().filter(|doubling| *doubling >= 2) else {
         return usize::try_from(latency_us).unwrap_or(0);
     };
+    // The two bits below the highest one select one of the four bins of this doubling.
     let step = (latency_us >> (doubling - 2)) & 3;
     let bin = (doubling as usize - 1) * STEPS + usize::try_from(step).unwrap_or(0);
     bin.min(BINS - 1)

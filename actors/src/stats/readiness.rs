@@ -140,6 +140,8 @@ impl Readiness {
         let apart = Vec::from_iter(
             links.iter().filter(|link| link.is_apart(placement)).map(|link| link.kind),
         );
+        // The findings do not name their keys. So those of a kind stay as long as any link of that
+        // kind is still apart, or links were dropped and may be.
         let remains =
             |other| links.dropped > 0 || apart.contains(&UseKind::Atomic) || apart.contains(&other);
         self.entries.retain(|(_, reason), _| match reason {

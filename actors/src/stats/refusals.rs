@@ -7,7 +7,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// How long a refusal is kept. A dashboard asks every second.
 const KEPT_MS: u64 = 2000;
-/// The errors of Redis and Valkey that do not depend on the request, with a part of their text. Scripts use such codes, too.
+/// The errors of Redis and Valkey that do not depend on the request. Scripts use such codes, too,
+/// so some entries also require a part of the server's text.
 const STATE_ERRORS: [(&str, &str); 12] = [
     ("-BUSY ", "busy running"),
     ("-LOADING ", "the dataset"),

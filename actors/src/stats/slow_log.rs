@@ -288,7 +288,8 @@ impl SlowLog {
     }
 }
 
-/// The threshold for a value of `slowlog_log_slower_than`; `u32::MAX` for a negative one.
+/// The threshold for a value of `slowlog_log_slower_than`. A negative value disables the log, so it
+/// becomes `u32::MAX`.
 pub(crate) fn threshold_us(slower_than: i64) -> u32 {
     if slower_than < 0 {
         return u32::MAX;

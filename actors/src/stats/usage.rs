@@ -47,7 +47,8 @@ impl Usage {
     }
 
     fn parse(text: &str, ticks_per_second: u64, page_bytes: u64) -> Option<Self> {
-        // The name of the program is in parentheses, and may contain parentheses.
+        // The name of the program is in parentheses, and may itself contain them. So the other
+        // fields begin after the last `)`.
         let (_, fields) = text.rsplit_once(')')?;
         let fields: Vec<&str> = fields.split_ascii_whitespace().collect();
         // proc(5) counts from 1, and the first two fields were removed.

@@ -76,7 +76,7 @@ impl Subscribers {
         if usable.iter().any(|conn| self.source.get() == Some(conn.id)) {
             return;
         }
-        // The workers use different nodes.
+        // The workers use different nodes, which spreads the load.
         let chosen =
             self.worker.index.checked_rem(usable.len()).and_then(|index| usable.get(index));
         self.source.set(chosen.map(|conn| conn.id));
@@ -96,6 +96,8 @@ impl Subscribers {
 /// Whether a channel is one of keyspace notifications, or a pattern may match one.
 fn may_be_notification(name: &[u8]) -> bool {
     NOTIFICATIONS.iter().any(|start| {
+        // The name must begin with the prefix, or have a special character of patterns where it
+        // first differs.
         let different = name.iter().zip(*start).find(|(byte, expected)| byte != expected);
         different.map_or(name.len() >= start.len(), |(byte, _)| b"*?[\\".contains(byte))
     })

@@ -104,8 +104,9 @@ impl<'s> Filter<'s> {
         } else {
             for _ in 0..ROLE_QUESTIONS_MAX {
                 let answer = demotions::is_replica(worker, self.addr).await;
-                // A server that has ended or hangs may have repeated messages before. A server that refuses
-                // INFO is still running.
+                // A server that has ended or hangs counts as a replica, because it may have
+                // repeated messages before. A server that refuses INFO is still running, and counts
+                // as a primary.
                 self.is_replica = !matches!(answer, Ok(false) | Err(ClientError::Refused { .. }));
                 if !matches!(answer, Err(ClientError::Closed | ClientError::Io(_))) {
                     break;
@@ -138,7 +139,8 @@ impl<'s> Filter<'s> {
                 (Some(slot), Some(view)) => {
                     view.serves(slot) || (view.is_primary() && self.had_in_table(slot))
                 }
-                // The node may have got the slot.
+                // The node has not answered the question. It may have got the slot, so it is
+                // trusted if it has any slots.
                 (Some(_), None) => self.link.has_slots.get(),
                 (None, _) => self.subscribers.is_source_of(message.topic.kind, self.id),
             };
@@ -222,7 +224,8 @@ impl<'s> Filter<'s> {
     fn has_in_table(&self, slot: SlotId) -> bool {
         let worker = &self.subscribers.worker;
         if worker.servers.is_cluster {
-            // A node is asked instead of accepting its messages for all held slots.
+            // `may_serve` is true for every server while a slot is held. A node of a cluster can be
+            // asked instead, so only the owner counts here.
             return worker.servers.slot_owners.of(slot) == Some(self.id);
         }
         worker.servers.slot_owners.may_serve(self.addr, slot)

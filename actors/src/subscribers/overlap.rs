@@ -64,8 +64,8 @@ async fn exchange_marker(
     old: &[Server],
     new: &[Server],
 ) -> Result<(), ClientError> {
-    // The address of an outdated connection leads to another server, and the server of the connection is
-    // known to be a replica.
+    // Outdated connections are skipped. Their address leads to another server now, so it cannot be
+    // asked, and their own server is known to be a replica.
     for (addr, _) in old.iter().filter(|(_, link)| !link.is_outdated.get()) {
         wait_for_replication(worker, addr).await?;
     }

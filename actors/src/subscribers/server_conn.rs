@@ -319,7 +319,9 @@ impl Conn<'_> {
                     self.subscribers.deliver(self.id, &message.topic, received);
                 }
             }
-            Received::Ended(topic) if !self.has_ended(&topic) => self.lose(&topic),
+            Received::Ended(topic) if !self.is_own_unsubscribe(&topic) => {
+                self.forget_moved_channel(&topic);
+            }
             Received::Ended(_) | Received::Reply => self.take_reply(received),
         }
         true
@@ -332,6 +334,7 @@ impl Conn<'_> {
         let mut result = Ok(());
         while bytes < HELD_BYTES_MAX && result.is_ok() {
             let next = pin!(self.client.read_encoded());
+            // One poll with a waker that does nothing takes only what has arrived already.
             let Poll::Ready(next) = next.poll(&mut Context::from_waker(Waker::noop())) else {
                 break;
             };
@@ -348,12 +351,12 @@ impl Conn<'_> {
     }
 
     /// Whether the next reply is about a subscription that this connection has ended.
-    fn has_ended(&self, topic: &Topic) -> bool {
+    fn is_own_unsubscribe(&self, topic: &Topic) -> bool {
         matches!(self.expected.front(), Some(Expected::Unsubscribed(ended)) if ended == topic)
     }
 
     /// Forgets a shard channel whose slot is not on this server any more, so that it is subscribed again.
-    fn lose(&mut self, topic: &Topic) {
+    fn forget_moved_channel(&mut self, topic: &Topic) {
         self.topics.remove(topic);
         self.subscribers.worker.shared.redirects.suspect();
         self.subscribers.is_outdated.set(true);
@@ -376,7 +379,7 @@ impl Conn<'_> {
             && error.as_ref().is_some_and(|error| error.starts_with("MOVED "))
         {
             // Dropping `confirmed` means that the subscription follows later.
-            return self.lose(&topic);
+            return self.forget_moved_channel(&topic);
         }
         if let Some(error) = &error {
             slog::warn!(self.subscribers.worker.log, "a server refuses a subscription";

@@ -78,6 +78,7 @@ impl Succession {
         if lead + step != 0 && leads.len() < UNMATCHED_MAX {
             leads.insert(hash, lead + step);
         }
+        // Opposite signs mean that the other side is ahead, so clients have this message already.
         lead * step >= 0
     }
 }

@@ -60,7 +60,8 @@ impl IdleClient {
     ) -> std::io::Result<Self> {
         let socket = socket::attach(idle.socket)?;
         let waker = Waker::from(Arc::new(Notification { id: idle.id, supervisor }));
-        // The session reads an error, too.
+        // A socket that is ready already will not call the waker, so it is called here. That
+        // includes an error, which the new session then reads.
         if socket::poll_readable(&socket, &mut TaskContext::from_waker(&waker)).is_ready() {
             waker.wake();
         }

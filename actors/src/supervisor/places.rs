@@ -65,6 +65,8 @@ impl SupervisorActor {
             if record.read_ms.get() > self.offer.woken_until_ms
                 && let Link::Session(session) = &*client.link.borrow()
             {
+                // The message only wakes the session, which then watches whether its client has
+                // left.
                 session.reply_to.send(Reply::Mail);
             }
             if record.has_given_up(now_ms) {

@@ -42,7 +42,8 @@ impl SupervisorActor {
     fn suspend_idle(&mut self) {
         let now_ms = self.worker.clock.now_ms();
         let mut suspended = 0;
-        // Some sessions refuse, for example with watched keys. So each sweep continues after the last one.
+        // Some sessions refuse, for example with watched keys, and would use up the limit in every
+        // sweep. So each sweep continues where the last one has stopped.
         for (id, client) in self.clients.range(std::mem::take(&mut self.next_idle)..) {
             if suspended == SUSPENDED_MAX {
                 self.next_idle = *id;

@@ -49,6 +49,8 @@ impl Plan {
         }
         Ok(match order {
             Order::Rules(set) if set.rules == *table.rules() => {
+                // The rules are unchanged. A state of the lock without changes makes
+                // `changes_nothing` true, so no round is needed.
                 Self { lock: Some(LockState::default()), ..Self::plain(Vec::new(), None) }
             }
             Order::Rules(set) => {
@@ -73,6 +75,8 @@ impl Plan {
                 let all = Self::of(table, Order::Fill(FillSlots { changes, cut_off_after: None }))?;
                 let is_changed =
                     |(slot, new): &&(SlotId, SlotAssignment)| table.assignment(*slot) != new;
+                // A slot may occur twice, and its last entry counts. So all entries of a slot are
+                // kept if any of them differs.
                 let changed = BTreeSet::from_iter(
                     all.changes.iter().filter(is_changed).map(|(slot, _)| *slot),
                 );
@@ -119,7 +123,7 @@ impl Plan {
         }
     }
 
-    /// Whether the lock has the requested state already.
+    /// Whether the lock, or the placement rules, have the requested state already.
     pub(super) fn changes_nothing(&self) -> bool {
         self.lock.is_some() && self.changes.is_empty() && self.locks.is_none()
     }

@@ -26,7 +26,8 @@ impl Handler<UpdateSlots> for TopologyActor {
     type Result = ResponseFuture<Result<Filled, FillError>>;
 
     fn handle(&mut self, update: UpdateSlots, ctx: &mut Self::Context) -> Self::Result {
-        // A promotion locks its slots first, and a migration names its source.
+        // A promotion locks its slots first, and a migration names its source. So a new primary
+        // without either means that this proxy has missed a failover.
         let is_missed = |(slot, new): &(SlotId, SlotAssignment)| {
             let old = self.table.assignment(*slot);
             let is_prepared = old.is_locked || old.is_migrating() || new.is_migrating();

@@ -55,7 +55,8 @@ impl BufferGauge {
         if !self.is_over() || !self.is_share(held, clients) {
             return false;
         }
-        // Clients grow faster than their workers close the largest ones.
+        // Clients can grow faster than their workers close the largest ones. So from 8/7 of the
+        // limit on, the ranks are ignored, except that a reply with removed data is still spared.
         let is_far_over = self.bytes() - self.bytes() / 8 > self.bytes_max;
         if is_far_over && holder != Holder::OfRemovedData {
             return true;
@@ -63,6 +64,7 @@ impl BufferGauge {
         let has_client = |rank: &MemoryRank| {
             self.ranked.get(rank.index()).is_some_and(|count| count.load(Ordering::Relaxed) > 0)
         };
+        // A client of a higher rank is closed first, but only if it certainly has its share.
         let mut higher = MemoryRank::new(holder, held).higher().filter(has_client);
         !higher.any(|rank| self.is_share(rank.bytes_min(), clients))
     }

@@ -25,6 +25,8 @@ impl ClientRecord {
         worker.shared.buffered.must_close(self.holder(worker), self.held_bytes.get(), clients)
     }
 
+    /// What is lost if this client is closed, which decides its rank. A reply with data that the
+    /// server has removed, such as a popped element, cannot be read again.
     fn holder(&self, worker: &Worker) -> Holder {
         // Pops, scripts and transactions are writes whose replies carry data.
         let returns_data =

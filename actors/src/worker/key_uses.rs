@@ -168,11 +168,12 @@ impl UseRecord {
         visit: impl FnOnce(&mut Script) -> T,
     ) -> Option<T> {
         if let Some(script) = self.scripts.get_mut(name) {
-            // Clients send the text after NOSCRIPT.
+            // The text was unknown at an earlier call, and may have arrived since: clients send it
+            // after NOSCRIPT.
             if script.known.reach == ScriptReach::Unknown {
                 script.known.learn(analyse());
             }
-            return (!script.is_plain()).then(|| visit(script));
+            return (!script.uses_only_declared_keys()).then(|| visit(script));
         }
         if self.unrecorded.contains(name) {
             return None;
@@ -182,9 +183,10 @@ impl UseRecord {
         if new.lacks_text() {
             uses.recall(name, &mut new.known);
         }
-        // Clients that generate a script for each request must not take all room.
-        if self.scripts.len() >= SCRIPTS_MAX >> u8::from(new.is_plain()) {
-            self.links.dropped += u64::from(!new.is_plain());
+        // Clients that generate a script for each request must not take all room. So scripts that
+        // need no observation only get half of it: the shift halves the limit.
+        if self.scripts.len() >= SCRIPTS_MAX >> u8::from(new.uses_only_declared_keys()) {
+            self.links.dropped += u64::from(!new.uses_only_declared_keys());
             if self.unrecorded.len() >= UNRECORDED_MAX {
                 self.unrecorded.clear();
             }
@@ -192,7 +194,7 @@ impl UseRecord {
             return None;
         }
         let script = self.scripts.entry(name.into()).or_insert(new);
-        (!script.is_plain()).then(|| visit(script))
+        (!script.uses_only_declared_keys()).then(|| visit(script))
     }
 
     pub(crate) fn known_script(&mut self, name: &[u8]) -> Option<&mut Script> {
@@ -203,13 +205,15 @@ impl UseRecord {
     fn sent_scripts(&self, is_wanted: fn(&ScriptUse) -> bool) -> BTreeMap<String, ScriptUse> {
         self.scripts
             .iter()
-            .filter(|(_, script)| script.is_sent && !script.is_plain() && is_wanted(&script.known))
+            .filter(|(_, script)| {
+                script.is_sent && !script.uses_only_declared_keys() && is_wanted(&script.known)
+            })
             .map(|(name, script)| (name.escape_ascii().to_string(), script.known.clone()))
             .collect()
     }
 
     fn usage(&self) -> KeyUsage {
-        let harmless = self.scripts.iter().filter(|(_, script)| script.is_plain());
+        let harmless = self.scripts.iter().filter(|(_, script)| script.uses_only_declared_keys());
         KeyUsage {
             links: self.links.iter().cloned().collect(),
             scripts: self.sent_scripts(|_| true),
@@ -224,7 +228,7 @@ impl UseRecord {
         self.unrecorded.clear();
         self.links.retain(|link| !dismissal.takes_link(link));
         self.scripts.retain(|name, script| {
-            script.is_plain()
+            script.uses_only_declared_keys()
                 || !dismissal.takes_script(&name.escape_ascii().to_string(), &script.known)
         });
         self.unsolvable.retain(|text| !dismissal.takes_command(text));
@@ -236,6 +240,7 @@ impl UseRecord {
 
 fn keys_of_call<'a>(script: &ScriptUse, database: u16, args: &Args<'a>) -> DeclaredKeys<'a> {
     let count = declared_keys(args).0;
+    // The keys and arguments follow the command, the script and the number of keys.
     let values = || (3..args.len()).filter_map(|index| args.get(index));
     let keys = DeclaredKeys::new(database.into(), values().take(count));
     if script.may_append_to_text() { keys.with_arguments(values().skip(count)) } else { keys }
@@ -249,7 +254,7 @@ pub(crate) fn declared_keys<'a>(args: &Args<'a>) -> (usize, &'a [u8]) {
 }
 
 impl Script {
-    fn is_plain(&self) -> bool {
+    fn uses_only_declared_keys(&self) -> bool {
         self.known.reach == ScriptReach::Declared
     }
 
@@ -304,12 +309,14 @@ impl Script {
 
     /// Whether a call is to be observed.
     pub(crate) fn is_due(&mut self, database: u16, args: &Args<'_>, now_ms: u64) -> bool {
+        // `|` instead of `||`, because both calls must record what they see.
         let has_new_kind = self.note_kinds(args) | self.note_key(database, declared_keys(args).1);
         if now_ms < self.due_ms {
             return has_new_kind;
         }
         self.observations = self.observations.saturating_add(1);
         if let Some(later) = self.observations.checked_sub(FIRST_CALLS) {
+            // 20 doublings exceed the longest pause, and cannot overflow.
             self.due_ms = now_ms + (PAUSE_MS[0] << later.min(20)).min(PAUSE_MS[1]);
         }
         true
@@ -318,6 +325,8 @@ impl Script {
     /// Whether the first key has a new beginning or database, which may need another rule.
     fn note_key(&mut self, database: u16, key: &[u8]) -> bool {
         let words = key.get(..ARGUMENT_BYTES_MAX).unwrap_or(key).split(u8::is_ascii_punctuation);
+        // Each word is hashed together with the names before it, as in FNV. Words with digits are
+        // probably ids, so they do not become part of later hashes.
         let mut names = u32::from(database);
         let mut has_new = false;
         for ([named, numbered], word) in self.beginnings.iter_mut().zip(words) {
@@ -356,6 +365,8 @@ impl Script {
                     .count()
             });
             let word = text.iter().take(8).take_while(|byte| byte.is_ascii_alphabetic());
+            // A small hash of the kind. It selects one of the 64 bits; 61 is the largest prime
+            // below that.
             let kind = word.fold(mentions + usize::from(text.is_empty()) * 32, |hash, byte| {
                 (hash * 29 + usize::from(*byte)) & 0xffff
             });

@@ -7,6 +7,7 @@ use tokio::sync::Notify;
 /// The state of the proxy: waiting for its slots, online, or stopping.
 #[derive(Debug, Default)]
 pub struct Lifecycle {
+    /// The proxy has gone online. It stays set while the proxy stops.
     is_online: AtomicBool,
     is_draining: AtomicBool,
     is_closed: AtomicBool,
@@ -63,7 +64,8 @@ impl Lifecycle {
         self.is_draining.load(Ordering::Relaxed)
     }
 
-    /// Waits for [`Lifecycle::drain`]; returns at once if it was already called.
+    /// Waits until draining begins ([`Lifecycle::drain`]), not until the clients have left. Returns
+    /// at once if it has begun.
     pub async fn drained(&self) {
         // ORDER: the wait begins before the check, so that no notification in between is missed.
         let notified = self.draining.notified();

@@ -36,6 +36,7 @@ pub(crate) fn least_loaded(workers: &[(u64, u64)]) -> usize {
     let all_clients = workers.iter().map(|worker| worker.0).sum::<u64>().max(1);
     let all_busy = workers.iter().map(busy).sum::<u64>().max(1);
     let load = |index: &usize| {
+        // The sum of both shares, multiplied by `all_clients * all_busy` to avoid fractions.
         workers.get(*index).map(|worker| worker.0 * all_busy + busy(worker) * all_clients)
     };
     (0..workers.len()).min_by_key(load).unwrap_or(0)

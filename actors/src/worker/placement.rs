@@ -28,7 +28,8 @@ impl Worker {
         read(self.servers.placement.borrow().of(database))
     }
 
-    /// The slot for a request with this key.
+    /// The slot to which a request with this key is routed. While a change of the rules is pending,
+    /// it may differ from [`Self::current_slot_of`].
     pub(crate) fn slot_of(&self, database: u16, key: &[u8]) -> SlotId {
         self.with_slots(database, |slots| slots.slot_of(key))
     }

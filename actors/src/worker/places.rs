@@ -101,6 +101,7 @@ impl Places {
 
 /// The descriptor that the next file would get. `None` at the limit of the process.
 fn next_descriptor() -> Option<RawFd> {
+    // A duplicate gets the lowest free number, and is closed again at once.
     let duplicate = std::io::stderr().as_fd().try_clone_to_owned().ok()?;
     Some(duplicate.as_raw_fd())
 }

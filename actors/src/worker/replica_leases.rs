@@ -33,6 +33,7 @@ impl ReplicaLeases {
         if let Some(lease) = leases.get(replica) {
             return Arc::clone(lease);
         }
+        // A lease that only the map refers to is not used any more.
         leases.retain(|_, lease| Arc::strong_count(lease) > 1);
         let lease = Arc::new(Lease::endless(self.began));
         lease.end();

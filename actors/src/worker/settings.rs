@@ -68,7 +68,8 @@ impl Settings {
     /// The number of databases that clients can select.
     #[must_use]
     pub fn databases(&self) -> usize {
-        // While a cluster has not answered, a refused SELECT would let the next requests of a pipeline use database 0.
+        // Until a cluster has answered, the configured number counts. Refusing SELECT instead would
+        // let the next requests of a pipeline use database 0.
         self.cluster_databases.get().copied().unwrap_or(self.config.backend_number_databases)
     }
 

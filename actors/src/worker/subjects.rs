@@ -1,4 +1,4 @@
-//! The state of a worker for the subjects `io`, `stats` and `servers`.
+//! The parts of a worker's state: the types of the fields `io`, `stats` and `servers` of `Worker`.
 
 use std::cell::{Cell, RefCell};
 

@@ -1,5 +1,8 @@
 //! Runs the confirmations of a gate, one after the other. A gate can have several confirmers.
 //!
+//! The *goal* of a confirmation is the replication position of the server that has executed the
+//! writes, read after their replies have arrived. A replica at this position has all these writes.
+//!
 //! Bounds: one question to each server of the group at a time. A confirmer ends when it has had no work for [`LONG_TIME`].
 
 use std::cell::{Cell, RefCell};
@@ -83,7 +86,8 @@ impl Confirmer {
             .unwrap_or(LONG_TIME);
         let has_waiters = || !gate.waiters.borrow().is_empty();
         while timeout(LONG_TIME, gate.woken.notified()).await.is_ok() || has_waiters() {
-            // If this confirmer has no turn, the confirmer that ends last takes the waiters.
+            // If as many confirmations run as the gate allows, this confirmer leaves the waiters. A
+            // running one finds them in this loop when it ends.
             while has_waiters() && gate.has_turn() {
                 // INVARIANT I-1: the goal is read after the replies have arrived.
                 self.goal.take();
@@ -158,7 +162,9 @@ impl Confirmer {
             let Some(group) = shared.in_sync.group_of(&self.origin.0) else {
                 return !shared.in_sync.is_on();
             };
-            // A recovered product begins without sets. That says nothing about the process which has executed the writes.
+            // A recovered product begins without in-sync sets. An empty set must not confirm writes
+            // that were executed under an earlier one, so the loop waits until the group has a set
+            // and accepts writes.
             is_forming = (self.origin.1.is_some() && group.run_ids.is_empty())
                 || (is_forming && group.refuses_writes);
             tokio::select! {
@@ -169,6 +175,8 @@ impl Confirmer {
         }
     }
 
+    /// Waits until the awaited servers of `group` have the writes. `None` if they cannot be
+    /// confirmed.
     async fn confirm_in(&self, group: &Confirmers) -> Option<()> {
         let (server, run_id) = self.origin.clone();
         let has_successor = group.run_ids.contains_key(&group.primary);
@@ -185,6 +193,7 @@ impl Confirmer {
             return Some(());
         }
         let have_goal = self.ask_all(&replicas).await?;
+        debug_assert_eq!(have_goal.len(), replicas.len(), "no awaited replica is skipped");
         // INVARIANT I-1: the writes are confirmed only when every awaited replica has reached the goal.
         for ((replica, id), has_goal) in replicas.into_iter().zip(have_goal) {
             self.awaited.replace(vec![replica.clone()]);
@@ -275,7 +284,8 @@ impl Confirmer {
                     self.goal.replace(Some(last.insert(goal).clone()));
                 }
                 Err(error) if connect::is_script_running(&error) => sleep(PAUSE_MAX).await,
-                // A server may be slow, or close idle connections.
+                // A timeout, or the failure of an old connection, does not prove that the server
+                // has ended: it may be slow, or close idle connections. So it is asked again.
                 Err(error) if was_open || matches!(error, ClientError::Timeout(_)) => {}
                 Err(ClientError::Refused { reply, .. }) => {
                     report(&self.worker, &server, format!("it does not confirm writes: {reply}"));
@@ -347,6 +357,7 @@ async fn settle(
     confirmation: impl Future<Output = bool>,
     mut finish: impl FnMut(Waiter, Option<bool>),
 ) {
+    // The waiters are in the order of their arrival, so their deadlines come in this order, too.
     let mut confirmation = pin!(confirmation);
     let mut result = None;
     for waiter in waiters {

@@ -61,6 +61,7 @@ pub async fn probe_groups(shared: Arc<Shared>) {
         }
         shared.in_sync.probes.note(asked, sightings);
         sleep_until(asked + PERIOD).await;
+        // Without durable writes there is no server to ask, so the task sleeps until they are on.
         if conns.is_empty() {
             shared.in_sync.until_on().await;
         }

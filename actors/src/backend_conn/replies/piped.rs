@@ -35,6 +35,7 @@ pub(super) fn pass_on(conn: &mut BackendConnActor) -> Option<()> {
     let io = conn.io.as_ref()?;
     let is_begun = conn.replies.is_front_begun;
     let remaining = if !is_begun {
+        // 16 bytes hold the header of a bulk string: `$`, up to 13 digits, and CRLF.
         large_len(peek(io, &mut [0; 16]))?
     } else if conn.replies.is_push {
         return None;

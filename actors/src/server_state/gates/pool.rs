@@ -79,6 +79,7 @@ impl<C: 'static> Pool<C> {
         self.is_growing.set(false);
     }
 
+    /// Counts a new connection. The first one uses the permit that an empty pool already has.
     fn count_one(&self) {
         if self.is_open() {
             self.turns.add_permits(1);
@@ -91,11 +92,14 @@ impl<C: 'static> Pool<C> {
 struct Turn<'a, C> {
     pool: &'a Pool<C>,
     permit: Option<SemaphorePermit<'a>>,
+    /// A question has the connection. If the turn ends in this state, the connection was closed.
     is_lent: bool,
 }
 
 impl<C> Drop for Turn<'_, C> {
     fn drop(&mut self) {
+        // A closed connection takes its permit with it, unless it was the last one: an empty pool
+        // keeps one permit.
         let count = &self.pool.count;
         if self.is_lent
             && count.replace(count.get() - 1) > 1

@@ -15,6 +15,7 @@ impl Position {
     /// would not count.
     pub(crate) fn of_primary(info: &str) -> Option<Self> {
         let has = |name, value| info_field(info, name) == Some(value);
+        // -1 means that the link to the new primary has never been up.
         let is_unchanged =
             has("master_link_down_since_seconds", "-1") && has("slave_read_only", "1");
         if has("role", "master") || is_unchanged { Self::of(info) } else { None }
@@ -40,6 +41,8 @@ impl Position {
             info_field(info, id).filter(|id| *id == self.id)?;
             info_field(info, offset)?.parse::<u64>().ok()
         };
+        // `None`, for another id, is less than any offset. `second_repl_offset` is one past the
+        // last byte of the earlier history, hence `>`.
         end("master_replid", "master_repl_offset") >= Some(self.offset)
             || end("master_replid2", "second_repl_offset") > Some(self.offset)
     }
@@ -68,7 +71,7 @@ mod tests {
             let info = format!(
                 "slave_read_only:{is_read_only}\r\nmaster_replid:b\r\nmaster_replid2:{earlier}\r\nmaster_repl_offset:90\r\nsecond_repl_offset:51\r\n"
             );
-            assert_eq!(known.continued(&info).map(|it| it.offset), offset, "{info}");
+            assert_eq!(known.continued(&info).map(|position| position.offset), offset, "{info}");
         }
     }
 

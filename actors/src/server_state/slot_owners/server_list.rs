@@ -35,6 +35,7 @@ impl ServerList {
             }
             last = Some(servers);
             list.add_to_digest(&slot.index().to_le_bytes());
+            // The prefixes keep a source and a primary with the same address apart in the digest.
             for (addr, kind) in [(servers.0, b"<"), (servers.1, b">")] {
                 list.add_to_digest(kind);
                 list.add_to_digest(addr.map_or("", BackendAddr::as_str).as_bytes());

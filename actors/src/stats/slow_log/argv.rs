@@ -28,6 +28,7 @@ pub(crate) const ARG_BYTES_MAX: usize = 128;
 
 /// The most bytes that are kept of one request.
 pub(crate) const KEPT_BYTES_MAX: usize = {
+    // The first byte, the count, and each argument with its length.
     let shortened = 1 + 4 + ARGS_SHOWN_MAX * (4 + ARG_BYTES_MAX);
     if shortened > WHOLE_BYTES_MAX { shortened } else { WHOLE_BYTES_MAX }
 };

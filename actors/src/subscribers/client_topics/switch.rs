@@ -54,6 +54,7 @@ enum Side {
 enum Stage {
     /// Some markers have not arrived.
     Waiting,
+    /// All markers have arrived.
     Marked,
     /// The other process delivers all further messages.
     Left,
@@ -298,7 +299,8 @@ impl Divider {
     fn take(&self, server: BackendId, topic: &Topic, message: &Bytes) {
         let is_undivided = !self.markers.iter().any(|(marked, _)| *marked == server);
         if is_undivided && self.side == Side::Old && *self.stage.borrow() == Stage::Waiting {
-            // For example a node that imports its first slot.
+            // The message is from a server without a marker, for example a node that imports its
+            // first slot. Nothing divides its messages between the processes, so the switch fails.
             self.fail();
         }
         let stage = *self.stage.borrow();
