@@ -70,13 +70,15 @@ impl Acceptor {
             let (io, peer) =
                 match self.readiness.try_io(Interest::READABLE, || self.listener.accept()) {
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                        // The backlog is empty, so all further connections inherit the options.
                         self.has_older = false;
                         continue;
                     }
                     accepted => accepted?,
                 };
             let has_options = self.are_options_inherited && !self.has_older;
-            // `configure` fails if the client has already disconnected.
+            // `configure` fails if the client has already disconnected. Such a connection is
+            // skipped.
             if has_options || configure(&io, self.keepalive).is_ok() {
                 let local = self.local.or_else(|| io.local_addr().ok());
                 return Poll::Ready(Ok(Accepted { io: io.into(), peer, local }));

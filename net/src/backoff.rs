@@ -14,6 +14,7 @@ pub struct Backoff {
     delay_max: Duration,
     /// The number of delays since the last success.
     delays: u32,
+    /// The attempt without a delay has been used since the last success.
     has_retried: bool,
 }
 

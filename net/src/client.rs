@@ -263,6 +263,8 @@ impl RedisClient {
     /// Whether the connection is open and the server has sent nothing.
     #[must_use]
     pub fn is_idle(&mut self) -> bool {
+        // One read that does not wait. If it returns anything, the connection is closed or has an
+        // unexpected reply, so the lost byte does not matter.
         let mut byte = [0];
         let mut context = Context::from_waker(Waker::noop());
         let read = Pin::new(&mut self.io).poll_read(&mut context, &mut ReadBuf::new(&mut byte));
@@ -276,7 +278,8 @@ impl RedisClient {
     }
 }
 
-/// The name of a command for error messages. The arguments may contain a password.
+/// The name of a command for error messages. Its arguments are left out, because they may contain a
+/// password.
 #[must_use]
 pub fn command_name(request: &[&[u8]]) -> String {
     String::from_utf8_lossy(request.first().copied().unwrap_or_default()).into_owned()
@@ -299,7 +302,8 @@ pub fn has_info_section(info: &str, name: &str) -> bool {
 /// The field of `INFO` that a Keyway proxy has and a server does not.
 pub const PROXY_FIELD: &str = "keyway_version";
 
-/// Longer than a connection can be lost, and shorter than the time since 1970.
+/// Separates a real time without a primary from the time since 1970, which old replicas report if
+/// they never had a connection. It is about 32 years.
 const LOST_SECONDS_MAX: i64 = 1_000_000_000;
 
 /// Checks that a server can serve the reads of a replica. `info` is the text of `INFO replication`.

@@ -35,5 +35,6 @@ pub fn replace(mut file: &File, temporary: &Path, path: &Path, bytes: &[u8]) -> 
     file.set_len(bytes.len() as u64)?;
     file.sync_all()?;
     fs::rename(temporary, path)?;
+    // The rename only survives a crash when the directory is synced, too.
     File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
 }

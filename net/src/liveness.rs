@@ -58,6 +58,7 @@ async fn failures<E: 'static, F: Future<Output = Result<(), E>> + 'static>(
         let answer = ask(addr.clone());
         checks.spawn_local(async move {
             let error = answer.await.err()?;
+            // A failure that comes much too late only shows that this process was suspended.
             (begun.elapsed() <= limit + DELAY_MAX).then_some((addr, error))
         });
     }

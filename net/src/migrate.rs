@@ -92,7 +92,7 @@ impl Deadlines {
             return None;
         }
         let count = self.0.len().to_string();
-        // Both servers round their time.
+        // Both servers round their time to milliseconds, so each may add one.
         let delay_max = (transfer_time.as_millis() + 2).to_string();
         let deadlines = Vec::from_iter(self.0.iter().map(|(_, ms)| ms.to_string()));
         let mut args = Vec::from(["EVAL", DEADLINE_SCRIPT, &count].map(str::as_bytes));

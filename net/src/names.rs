@@ -54,6 +54,8 @@ pub(crate) async fn connect(server: &BackendAddr) -> io::Result<TcpStream> {
     let io = TcpStream::connect(&*Box::pin(resolve(server.as_str(), lookup)).await?).await?;
     let addr = io.peer_addr()?;
     if last_addr(server.as_str()) != Some(addr) {
+        // The new address is noted as expired already: it is no fallback until a dashboard has
+        // vouched for it.
         known().insert(server.to_string(), (addr, Instant::now()));
     }
     Ok(io)

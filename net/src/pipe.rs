@@ -118,7 +118,7 @@ fn open() -> io::Result<(PipeReader, PipeWriter)> {
     /// Each packet needs 4 KB of a pipe's capacity, so this is enough for 90 KB in packets of 1500 bytes.
     const CAPACITY_BYTES: usize = 256 * 1024;
     let (reader, writer) = io::pipe()?;
-    // A new descriptor has the lowest free number.
+    // A new descriptor has the lowest free number, so at least this many are in use.
     let used = u64::from(writer.as_raw_fd().unsigned_abs());
     if getrlimit(Resource::Nofile).current.is_some_and(|limit| used >= limit / 2) {
         return Err(io::ErrorKind::QuotaExceeded.into());

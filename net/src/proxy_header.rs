@@ -8,12 +8,14 @@ use std::net::SocketAddr;
 use ppp::{v1, v2};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
-/// The signature of version 2. Every header of version 1 is longer.
+/// The signature of version 2. Every header of version 1 is longer, so this many bytes can always
+/// be read without passing the end of the header.
 const SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 
 const V1_BYTES_MAX: usize = 107;
 
-/// Whether the first bytes of a client begin a header. Keyway also has a command `PROXY`.
+/// Whether the first bytes of a client begin a header. `PROXY` alone is not enough, because Keyway
+/// also has a command of this name.
 #[must_use]
 pub fn is_header(bytes: &[u8]) -> bool {
     [SIGNATURE, b"PROXY TCP4 ", b"PROXY TCP6 ", b"PROXY UNKNOWN"]
@@ -39,6 +41,7 @@ pub async fn read(io: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Socket
     }
     read_more(io, &mut header, SIGNATURE.len() - 1).await?;
     if header == SIGNATURE {
+        // The version and command, the address family, and two bytes with the length of the rest.
         read_more(io, &mut header, 4).await?;
         let length = header.last_chunk().map_or(0, |length| u16::from_be_bytes(*length));
         read_more(io, &mut header, length.into()).await?;

@@ -1,6 +1,6 @@
 //! How many changes a server keeps for a replica that is still receiving its snapshot.
 
-/// The setting has a class and three numbers for each kind of client.
+/// The name of the setting. Its value has a class and three numbers for each kind of client.
 pub const REPLICA_BUFFER_SETTING: &str = "client-output-buffer-limit";
 
 /// The limits for replicas, in bytes. 0 means no limit.

@@ -55,7 +55,8 @@ fn is_needed_by(user: &str, line: &str) -> bool {
     match owner(user) {
         _ if field(line, "user=") == user => true,
         Some(owner) => !name.is_empty() && token(name) == owner,
-        // Proxies of version 0.2 do not name their connections. They log in as themselves after each script.
+        // Proxies of version 0.2 do not name their connections. They log in as themselves after
+        // each script, so an unnamed connection whose last command was a recent AUTH may be theirs.
         None => {
             name.is_empty()
                 && field(line, "cmd=") == "auth"

@@ -247,6 +247,7 @@ impl InputWatch {
     #[inline]
     pub fn is_readable(&mut self, io: &Socket, cx: &mut Context<'_>) -> bool {
         let Some(io) = io.as_plain() else { return true };
+        // With an empty operation, `try_io` only reads the readiness that tokio has stored.
         if io.try_io(Interest::READABLE, || Ok(())).is_ok() {
             self.is_registered = false;
             return true;
@@ -254,7 +255,8 @@ impl InputWatch {
         if self.is_registered {
             return false;
         }
-        // Without budget, tokio registers nothing and polls the task again.
+        // When a task has used up its budget of tokio's cooperative scheduling, tokio registers no
+        // waker and polls the task again instead.
         let has_budget = has_budget_remaining();
         let is_readable = io.poll_read_ready(cx).is_ready();
         self.is_registered = has_budget && !is_readable;
@@ -270,7 +272,7 @@ impl InputWatch {
 #[inline(always)]
 pub fn write_now(io: &Socket, bytes: &[u8]) -> io::Result<usize> {
     let Some(io) = io.as_plain() else { return Ok(0) };
-    // Rust programs ignore SIGPIPE.
+    // Rust programs ignore SIGPIPE, so the flag `NOSIGNAL` is not needed.
     match rustix::net::send(io, bytes, SendFlags::empty()) {
         Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => Ok(0),
         result => Ok(result?),

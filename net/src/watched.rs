@@ -107,6 +107,8 @@ impl<T: Expiring + Send + Sync> Reload for Watched<T> {
         if contents == seen.parsed {
             return false;
         }
+        // The files may be half written, so a change only counts when the next check finds it
+        // again.
         if before.as_ref() != Some(&contents) {
             seen.changed = Some(contents);
             return false;

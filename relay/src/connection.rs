@@ -34,7 +34,8 @@ pub(crate) async fn serve(client: TcpStream, shared: &Shared, config: &ServiceCo
     relay(client, server, &shared.buffer, config.idle_timeout).await;
 }
 
-/// Nothing was read from the client yet, so another endpoint can always be tried.
+/// Connects to the first endpoint that accepts. Nothing was read from the client yet, so after a
+/// failure another endpoint can always be tried.
 async fn connect_to_any(shared: &Shared, config: &ServiceConfig) -> Option<(TcpStream, Chosen)> {
     let mut tried = Vec::new();
     let mut timeouts = 0;

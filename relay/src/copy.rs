@@ -71,6 +71,8 @@ impl<'s> Side<'s> {
             }
             Err(error) => {
                 self.is_finished = true;
+                // A broken pipe also follows a normal close of the peer, so it does not prove a
+                // reset.
                 self.was_reset |= error.kind() != io::ErrorKind::BrokenPipe;
                 Poll::Ready(bytes.len())
             }
@@ -186,7 +188,8 @@ fn poll_direction(
         source.was_reset |= ready!(Pin::new(&mut source.socket).poll_read(cx, &mut read)).is_err();
         let bytes = read.filled();
         if bytes.is_empty() {
-            // A reset discards the bytes that still wait for a slow receiver, although their sender has seen them
+            // Before the end is passed on, all bytes must have left. A reset would discard those
+            // that still wait for a slow receiver, although their sender has seen them
             // acknowledged. A close also resets if the receiver has written something meanwhile.
             ready!(target.poll_all_sent(cx));
             *has_progress = true;
@@ -206,6 +209,8 @@ fn poll_direction(
         };
         target.unsent = bytes.get(written..).unwrap_or_default().to_vec();
     }
+    // The source may have more, and does not signal it again. So the task runs again after the
+    // others.
     cx.waker().wake_by_ref();
     Poll::Pending
 }

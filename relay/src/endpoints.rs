@@ -85,7 +85,8 @@ impl Endpoints {
             if !self.by_addr.contains_key(&addr)
                 && endpoint.stats.active.load(Ordering::Relaxed) > 0
             {
-                // Nothing checks it any more.
+                // Nothing checks a removed endpoint, so its verdict would be outdated if it
+                // returns.
                 endpoint.stats.set_healthy(None);
                 self.removed.insert(addr, endpoint);
             }

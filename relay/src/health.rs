@@ -21,7 +21,7 @@ pub(crate) struct Checks {
     tasks: BTreeMap<SocketAddr, Task>,
 }
 
-/// It ends when this is dropped.
+/// The task that checks one endpoint. It is aborted when this value is dropped.
 struct Task(JoinHandle<()>);
 
 impl Drop for Task {
@@ -102,6 +102,8 @@ impl Streak {
             self.0 += 1;
             let threshold =
                 if has_passed { settings.rise_threshold } else { settings.fall_threshold };
+            // The verdict only changes when the streak exceeds the threshold, not when it reaches
+            // it.
             if self.0 <= u64::from(threshold) {
                 return verdict;
             }

@@ -24,7 +24,8 @@ const MYSQL_PACKET_BYTES_MAX: u32 = 1 << 24;
 const MYSQL_UTF8: u8 = 33;
 const MYSQL_QUIT: u8 = 1;
 
-/// The first bytes of its packets.
+/// The first byte of a MySQL packet that reports success. The next two constants are first bytes,
+/// too.
 const MYSQL_OK: u8 = 0;
 const MYSQL_OTHER_LOGIN_METHOD: u8 = 0xfe;
 const MYSQL_ERROR: u8 = 0xff;
@@ -90,7 +91,7 @@ async fn exchange(mut stream: impl Stream, steps: &[Exchange]) -> Result<(), Pro
                 unsearched.drain(..start + expected.len());
                 break;
             }
-            // The expected text may have begun at the end.
+            // Only the last bytes are kept, in which the expected text may have begun.
             unsearched.drain(..unsearched.len().saturating_sub(expected.len()));
             if (&mut stream).take(READ_BYTES as u64).read_buf(&mut unsearched).await? == 0 {
                 return Err(ProbeError::NotFound(number));
@@ -132,10 +133,13 @@ async fn log_in_to_mysql(mut stream: impl Stream, username: &str) -> Result<(), 
     login.extend(MYSQL_CAPABILITIES.to_le_bytes());
     login.extend(MYSQL_PACKET_BYTES_MAX.to_le_bytes());
     login.push(MYSQL_UTF8);
+    // A filler that the protocol reserves.
     login.extend([0; 23]);
     login.extend(username.as_bytes());
     // The end of the name, and the length of the empty password.
     login.extend([0, 0]);
+    // The packets of a login are numbered: the greeting is 0, this one 1, the reply 2. A new
+    // command begins at 0 again.
     write_mysql_packet(&mut stream, 1, &login).await?;
     let reply = read_mysql_packet(&mut stream).await?;
     match reply.first() {

@@ -124,7 +124,8 @@ impl Running {
         let mut acceptor = Acceptor::new(listener, self.shared.limits.client_keepalive)?;
         loop {
             tokio::select! {
-                // A client that has left makes room for the next one.
+                // Ended connections are removed first, so that they do not count against the limit
+                // for the next client.
                 biased;
                 Some(_) = self.connections.join_next() => {}
                 accepted = poll_fn(|cx| acceptor.poll_accept(cx)) => {

@@ -118,9 +118,11 @@ impl Observer {
     pub async fn silent(&self, addrs: &[String], ports: Ports) -> BTreeMap<String, Unanswered> {
         let now = Instant::now();
         self.with_pings(|all| {
+            // The map has one sender of `late` itself. Any further one belongs to a running PING or
+            // question.
             all.retain(|_, pings| pings.late.sender_count() > 1 || pings.has_answered(now));
         });
-        failures(addrs, LIVENESS_TIMEOUT, |addr| self.current((ports, addr)).answer()).await
+        failures(addrs, LIVENESS_TIMEOUT, |addr| self.current_pings((ports, addr)).answer()).await
     }
 
     fn with_pings<T>(&self, access: impl FnOnce(&mut BTreeMap<(Ports, String), Pings>) -> T) -> T {
@@ -128,7 +130,7 @@ impl Observer {
     }
 
     /// Begins a PING, unless a recent one is running.
-    fn current(&self, key: (Ports, String)) -> Pings {
+    fn current_pings(&self, key: (Ports, String)) -> Pings {
         self.with_pings(|all| {
             let late = match all.get(&key) {
                 Some(pings) if pings.is_shareable() => return pings.clone(),

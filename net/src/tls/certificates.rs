@@ -25,7 +25,8 @@ use crate::watched::{Expiring, Watched};
 
 /// The cryptography that the program was built with.
 ///
-/// TLS 1.2 cannot renew its keys, so rustls closes a connection with AES-GCM after 2^24 records. ChaCha20 has no such limit.
+/// TLS 1.2 cannot renew its keys, so rustls closes a connection with AES-GCM after 2^24 records.
+/// ChaCha20 has no such limit. So the suites of TLS 1.2 that have a limit are sorted last.
 #[expect(deprecated, reason = "it finds the provider that the features select")]
 pub(super) fn provider() -> &'static Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
@@ -119,8 +120,9 @@ impl Authorities {
         Ok(Self { certificates, of_servers, of_clients })
     }
 
-    /// Whether a certificate is valid, and is one of the authorities itself. Self-signed certificates usually
-    /// claim to be an authority.
+    /// Whether a certificate is valid now, and is one of the authorities itself. This needs its own
+    /// check: self-signed certificates usually claim to be an authority, and the usual check
+    /// refuses such a certificate for a peer.
     pub(super) fn include(&self, der: &CertificateDer<'_>, now: UnixTime) -> bool {
         let is_current = |parsed: Certificate| {
             let validity = parsed.tbs_certificate().validity();
@@ -144,7 +146,7 @@ impl Authorities {
 }
 
 impl Expiring for Authorities {
-    /// A file often keeps an old authority beside its successor.
+    /// The latest end counts, because a file often keeps an old authority beside its successor.
     fn expires(&self) -> Option<u64> {
         self.certificates.iter().filter_map(expiry).max()
     }

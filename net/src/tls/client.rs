@@ -153,7 +153,7 @@ impl TlsClient {
     pub async fn presented(&self, addr: &BackendAddr) -> io::Result<Option<Validity>> {
         let mut stream = self.handshake(crate::names::connect(addr).await?, addr.host()).await?;
         let presented = stream.peer_certificate().and_then(validity);
-        // Otherwise, the server would log an error.
+        // The connection is ended with an alert, because the server would otherwise log an error.
         let _ = stream.shutdown().await;
         Ok(presented)
     }
@@ -201,7 +201,7 @@ impl ServerCertVerifier for TlsClient {
                     Ok(())
                 };
                 match verified {
-                    // rustls checks the name last.
+                    // rustls checks the name last, so with this error all other checks have passed.
                     Err(
                         error @ Error::InvalidCertificate(
                             NotValidForName | NotValidForNameContext { .. },

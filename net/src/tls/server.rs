@@ -41,6 +41,7 @@ impl TlsServer {
         let mut config = builder.with_cert_resolver(certificates);
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
+        // The server's order of cipher suites counts: see `provider`.
         config.ignore_client_order = true;
         Self(Arc::new(config))
     }

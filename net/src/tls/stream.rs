@@ -28,6 +28,7 @@ const HANDSHAKE: u8 = 0x16;
 /// Whether the first bytes of a client begin a handshake.
 #[must_use]
 pub fn is_handshake(bytes: &[u8]) -> bool {
+    // 3 is the major version in the records of every TLS version.
     bytes.starts_with(&[HANDSHAKE, 3])
 }
 
@@ -180,6 +181,8 @@ impl<T: AsyncRead + Unpin> AsyncRead for TlsStream<T> {
                 this.decrypt(&unread, buffer)?;
                 continue;
             }
+            // Some bytes are decrypted. They are returned now, because a pending read would hide
+            // them.
             if buffer.remaining() < room {
                 break;
             }
