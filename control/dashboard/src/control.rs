@@ -188,8 +188,9 @@ impl Control {
         Ok(changes)
     }
 
-    /// Fails if another dashboard has become the leader. A later leader finds every connection that exists
-    /// now, and closes it.
+    /// Fails if another dashboard has become the leader: an empty write to the store checks the
+    /// term. After a success, every later leader begins after the connections that exist now were
+    /// opened, so it finds and closes them.
     pub(crate) async fn confirm_term(&self) -> Result<()> {
         self.confirm_term_after(|| Ok(())).await
     }
@@ -227,6 +228,7 @@ impl Control {
     /// Runs a task until it ends or the term of this leader does.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         let mut tasks = self.tasks.borrow_mut();
+        // Removes the tasks that have ended, so that the set does not grow.
         while tasks.try_join_next().is_some() {}
         tasks.spawn_local(net::boxed(task));
     }
@@ -311,6 +313,8 @@ impl Control {
         Ok(())
     }
 
+    /// Awaits a write to the store. After a failure it is unknown what is stored, so this leader
+    /// resigns, and the next term reads the product again.
     async fn write_or_resign(
         &self,
         write: impl Future<Output = Result<(), CoordinatorError>>,

@@ -36,7 +36,8 @@ pub(crate) struct Events {
 impl Events {
     /// Continues with the events of earlier leaders.
     pub(crate) fn load(mut last: VecDeque<EventReport>) -> Self {
-        // 0.3.0 quoted an invalid source, with its password.
+        // Version 0.3.0 quoted an invalid source in its error, with the password. So these stored
+        // errors are replaced.
         for event in last.iter_mut().filter(|event| event.action.contains(INVALID_SOURCE)) {
             event.error = Some(SOURCE_FORMS.to_owned());
         }
@@ -57,7 +58,8 @@ impl Events {
             is_queued,
         };
         let mut events = self.last.borrow_mut();
-        // A client that repeats a refused request must not push the changes out of the log.
+        // A client that repeats a refused request must not push the changes out of the log. So an
+        // equal error replaces the last event.
         let is_repeated =
             |last: &EventReport| EventReport { time: event.time, ..last.clone() } == event;
         if event.error.is_some() && events.back().is_some_and(is_repeated) {

@@ -207,7 +207,7 @@ impl Ha {
     /// Makes a server a replica, unless a primary has changed since `before`. Returns whether the server was
     /// added.
     async fn add_replica(&self, before: &Reported, group: u16, addr: &str) -> bool {
-        // The server may have been promoted in the meantime.
+        // The server may have been promoted in the meantime, and must then not become a replica.
         if self.read().await.is_none_or(|now| now.primaries() != before.primaries()) {
             return false;
         }
@@ -275,6 +275,9 @@ impl Ha {
         let Some(group) = reported.groups.iter().find(|group| group.id == id) else { return };
         let primary = group.servers.first().map(|server| &server.addr);
         let is_promoting = group.promoting.state != PromotingState::Nothing;
+        // In Codis 2, a failed promotion may have been stored without reaching the proxies. The
+        // group then has the replica as its primary, or none. It is repeated, unless that primary
+        // is dead.
         let is_stored = |replica: &String| {
             matches!(self.settings.dashboard, OldDashboardClient::Codis2(_))
                 && primary.is_none_or(|primary| primary == replica)

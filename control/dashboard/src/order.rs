@@ -1,4 +1,5 @@
-//! The requests of operators, and their results. `orders.rs` executes them.
+//! The requests of operators, which are called *orders*, and their results. `leader/orders.rs`
+//! executes them.
 
 pub(crate) mod form;
 pub(crate) mod source_url;

@@ -57,7 +57,8 @@ impl Problem {
 
 impl From<Flaw> for Problem {
     fn from(Flaw { kind, severity, text }: Flaw) -> Self {
-        // A replica that would lose keys has not done so yet.
+        // Even `Severity::Loss` is only a warning, because a replica that would lose keys as the
+        // primary has not done so yet.
         Self {
             is_warning: !matches!(severity, Severity::Contested | Severity::Unusable),
             ..Self::new(kind, text)

@@ -145,9 +145,10 @@ pub struct Product {
     access: ClientAccess,
     /// Slots that are locked for the switch of a copy. Not stored.
     held: BTreeSet<u16>,
-    /// What commands do with the keys. Not stored.
+    /// The saves and loads for which commands have reserved the product. Not stored.
     pub(crate) reserved: BTreeSet<Activity>,
-    /// An access that is not open belongs to a load, and not to an import. The document of the import stores that.
+    /// True if `access` is restricted for a load of keys, and not for an import. The document of
+    /// the import stores this flag.
     pub(crate) is_load_exclusive: bool,
 }
 
@@ -208,7 +209,8 @@ impl Product {
         self.groups.values()
     }
 
-    /// The groups that have or receive slots.
+    /// The groups that have or receive slots. The set can include 0, which stands for no group: an
+    /// offline slot has it as its group, and a slot without a move as its target.
     #[must_use]
     pub fn used_groups(&self) -> BTreeSet<u16> {
         self.slots.iter().flat_map(|slot| [slot.group_id, slot.action.target_id]).collect()

@@ -42,7 +42,7 @@ impl Observer {
         for proxy in proxies {
             let stats = last.proxies.get(&proxy.token)?.answer.as_ref().ok()?;
             let names = match &stats.registration {
-                // A codis-proxy has no such setting.
+                // A codis-proxy has no such setting, and so hides no names.
                 None => KeyNames::Show,
                 Some(report) => [KeyNames::Show, KeyNames::Hash, KeyNames::Hide]
                     .into_iter()

@@ -64,7 +64,8 @@ impl Observers {
         proxies.retain(|proxy| {
             dashboards.iter().chain([own]).all(|dashboard| dashboard.own_proxy != proxy.admin_addr)
         });
-        // Dashboards on machines with equal hardware addresses can have the same token.
+        // The addresses are compared, because dashboards on machines with equal hardware addresses
+        // can have the same token.
         let others = dashboards.iter().filter(|dashboard| dashboard.admin_addr != own.admin_addr);
         Self {
             own: own.admin_addr.clone(),

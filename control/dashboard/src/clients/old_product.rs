@@ -109,7 +109,9 @@ async fn check_stopped(coordinator: &dyn Coordinator, paths: &Paths) -> Result<(
             return Err(Refusal::new(text).into());
         }
     }
-    // Codis 2.0 has a persistent node. Its address is only a setting, so a refused connection proves nothing.
+    // Codis 2.0 has a persistent node, which stays after a crash. The address in it is only a
+    // setting, so a refused connection would not prove that the dashboard has ended. The operator
+    // has to decide.
     let path = paths.dashboard();
     if let Some(node) = coordinator.read(&path).await? {
         let text = format!(

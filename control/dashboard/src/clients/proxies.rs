@@ -291,7 +291,8 @@ impl Proxies {
         let asked = async {
             loop {
                 match client.ask("stats/{xauth}", &[FROM_DASHBOARD]).await {
-                    // A blocked codis-proxy answers later.
+                    // A codis-proxy that a hung server blocks answers later, so the request is
+                    // repeated. `blocked::wait` limits the time.
                     Err(ApiError::Http(HttpError::Timeout(_))) => {}
                     answer => return answer,
                 }

@@ -266,7 +266,8 @@ impl Servers {
     pub(crate) async fn check_port(&self, addr: &str) -> Result<(), PortError> {
         let mismatch = || self.last().get(addr)?.state.as_ref()?.port_mismatch.clone();
         if mismatch().is_some() {
-            // The port may just have been corrected.
+            // The port may just have been corrected, so the settings are read again before the
+            // refusal.
             self.forget_settings(addr);
             self.state(addr).await?;
         }
@@ -353,7 +354,8 @@ impl Servers {
         primary: &str,
         replica: &str,
     ) -> Result<Option<(u64, u64)>, StateError> {
-        // ORDER: the replica last, so that its offset is not older than that of the primary.
+        // ORDER: the replica is asked last. Otherwise writes between both answers would make it
+        // seem behind, although it has caught up.
         let of_primary = self.state(primary).await?;
         let of_replica = self.state(replica).await?;
         Ok(of_replica
@@ -364,6 +366,7 @@ impl Servers {
     fn note(&self, addr: &str, seen: Instant, answer: Result<ServerInfo, Unanswered>) {
         let mut last = self.last.borrow_mut();
         let before = last.get(addr);
+        // Questions run at the same time. A late answer must not replace that to a newer question.
         if before.is_some_and(|later| later.observed.seen > seen) {
             return;
         }
@@ -412,7 +415,8 @@ impl Servers {
                 .as_ref()
                 .is_none_or(|known| known.read.is_none_or(|read| read.elapsed() >= SETTINGS_PERIOD))
         {
-            // The question causes an error in the statistics of the server, so a permission is only checked once.
+            // The check is a request that fails on purpose, and so counts as an error in the
+            // statistics of the server. So it is not repeated once a process has permitted it.
             let is_permitted = known.is_some() && !settings.contains_key(ROLE_REFUSAL_FIELD);
             settings = settings::read_settings(client, addr, &info).await?;
             if !is_permitted && let Some(refusal) = role::refusal(client).await? {
@@ -421,7 +425,8 @@ impl Servers {
             let read =
                 ServerSettings { run_id, read: Some(Instant::now()), fields: settings.clone() };
             self.contact(addr, |contact| contact.settings = Some(read));
-            // Proxies only do this on the servers that they use.
+            // A replica that is seen for the first time may have users that proxies created for
+            // scripts. Proxies only remove those on the servers that they use, so it is done here.
             if known.is_none() && followed(&info).is_some() {
                 role::remove_script_users(client).await?;
             }

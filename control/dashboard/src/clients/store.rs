@@ -241,7 +241,8 @@ impl Store {
         ];
         self.formats.set(self.formats_after(&changes));
         product.apply(&changes);
-        // Without stored generations, the proxies count as newer, and the product is recovered from them.
+        // Missing or damaged generations are no error: the proxies then count as newer, and the
+        // product is recovered from them.
         self.generations.replace(self.load_optional(Document::Generations).await?);
         Ok(product)
     }
@@ -267,7 +268,8 @@ impl Store {
         documents: &[NewDocument],
     ) -> Result<(), CoordinatorError> {
         if changes.is_empty() {
-            // Still checks the term.
+            // The empty transaction still checks the term. The documents are not written without a
+            // change.
             return self.write_nodes(Vec::new()).await;
         }
         self.supersede(changes, &[], documents).await

@@ -65,7 +65,7 @@ pub(crate) async fn check_sources(
         return Ok(());
     }
     for source in sources {
-        if is_stock(control, source).await == Some(true) {
+        if lacks_codis_commands(control, source).await == Some(true) {
             return Err(Refusal::new(format!(
                 "the codis-proxy {} can only move keys from Codis servers, and {source} is \
                  none: its clients would get errors. Replace it with a proxy of Keyway, or \
@@ -82,7 +82,9 @@ pub(crate) async fn check_joining(control: &Control, proxy: &Proxy) -> Result<()
     // Whether a batch of each source is known to use MIGRATE.
     let mut sources: BTreeMap<u16, bool> = BTreeMap::new();
     control.read(|product| {
-        // A copy only needs locks. A pending batch that cannot be copied checks the proxies before it begins.
+        // A copy only needs locks, which a `codis-proxy` supports. So pending slots do not count if
+        // slots are copied: a batch that cannot be copied checks the proxies again before it
+        // begins.
         let open = product.slots().iter().filter(|slot| match slot.action.state {
             ActionState::Nothing => false,
             ActionState::Pending => !control.settings.copies_slots,
@@ -97,7 +99,7 @@ pub(crate) async fn check_joining(control: &Control, proxy: &Proxy) -> Result<()
     }
     for (group, uses_migrate) in sources {
         let Some(source) = control.primary_addr(group) else { continue };
-        if uses_migrate || is_stock(control, &source).await == Some(true) {
+        if uses_migrate || lacks_codis_commands(control, &source).await == Some(true) {
             return Err(Refusal::new(format!(
                 "the codis-proxy {} can only move keys from Codis servers, and slots migrate \
                  from {source}: its clients would get errors. Add it when the migrations have \
@@ -110,7 +112,7 @@ pub(crate) async fn check_joining(control: &Control, proxy: &Proxy) -> Result<()
 }
 
 /// Whether a server lacks the commands of Codis. `None` if the server does not answer.
-async fn is_stock(control: &Control, addr: &BackendAddr) -> Option<bool> {
+async fn lacks_codis_commands(control: &Control, addr: &BackendAddr) -> Option<bool> {
     let asked = async {
         let credentials = &control.settings.logins.of(addr.as_str());
         let mut client =

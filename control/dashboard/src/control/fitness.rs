@@ -60,7 +60,8 @@ impl Control {
         let losses = all.extract_if(.., |flaw| flaw.severity == Severity::Loss);
         guard::check(consent, joined(losses))?;
 
-        // Clients only notice different settings. `status` reports the other flaws.
+        // Of the remaining flaws, clients only notice different settings, so only these cause a
+        // warning here. `status` reports the others.
         all.retain(|flaw| flaw.kind == ProblemKind::DifferentSettings);
         self.warn(joined(all)).await;
         Ok(())

@@ -155,9 +155,10 @@ impl Control {
         let proxies = self.all_proxies();
         let seen = Instant::now();
         for (proxy, stats) in self.answering(proxies, SURVEY_TIMEOUT).await {
-            // The result is in `store_check`.
-            let _ = self.meet(&proxy, &stats).await;
-            // A proxy may reach a server whose silence this leader has inherited.
+            // The error is not needed: a proxy with newer slots is recorded in `store_check`.
+            let _ = self.check_generation(&proxy, &stats).await;
+            // This leader may have inherited the silence of a server that a proxy still reaches. So
+            // the observer gets the answer of the proxy at once.
             observer.note_proxy(&proxy.token, Observed { answer: Ok(stats), at: now(), seen });
         }
         self.store_check.is_acting.set(self.may_act());
@@ -178,7 +179,7 @@ impl Control {
     }
 
     /// Checks the generation of a proxy. After an error, this leader must not change anything.
-    pub(crate) async fn meet(&self, proxy: &Proxy, stats: &Stats) -> Result<()> {
+    pub(crate) async fn check_generation(&self, proxy: &Proxy, stats: &Stats) -> Result<()> {
         let generation = generation_of(stats);
         let is_noted = {
             let newer = self.store_check.newer.borrow();
@@ -193,7 +194,8 @@ impl Control {
             // No slot of the proxy has a server, so the proxy has nothing to lose.
             return self.accept(generation).await;
         }
-        // ORDER: after the request, during which the product may have been recovered.
+        // ORDER: the generations are checked again after the request, because the product may have
+        // been recovered meanwhile.
         if !self.store.generations().includes(generation) {
             self.note_newer(table).await;
         }
@@ -220,6 +222,7 @@ impl Control {
             "proxy" => &table.proxy.admin_addr);
         self.store_check.newer.borrow_mut().insert(table.proxy.token.clone(), table);
         let _turn = self.turn.lock().await;
+        // Only the best table is stored in full, which bounds the size of the document.
         let mut stored = self.store_check.newer.borrow().clone();
         let best = ProxyTable::best(stored.values()).map(|table| table.proxy.token.clone());
         let others = stored.iter_mut().filter(|(token, _)| Some(*token) != best.as_ref());
@@ -231,7 +234,8 @@ impl Control {
         let stored = serde_json::to_vec(&stored).unwrap_or_default();
         let saved = self.store.save_document(Document::NewerProxies, stored);
         if self.write_or_resign(saved).await.is_ok() && self.store_check.is_acting.get() {
-            // Ends migrations and all other steps that have begun.
+            // This leader has begun to act on the outdated store. Resigning ends its migrations and
+            // all other steps.
             self.resign();
         }
     }
@@ -269,8 +273,8 @@ impl Control {
         if self.store_check.is_current() {
             self.admit(Operation::Restore { is_later })?;
         }
-        // An import that an outdated store remembers may have ended. That import must not delete the keys
-        // again.
+        // An import that an outdated store remembers may have ended, and must not delete the keys
+        // again. So the access comes from the newest proxy, and not from the store.
         let newest = self
             .newer_proxies()
             .into_iter()
@@ -369,7 +373,7 @@ impl Control {
     }
 
     /// Sends the current generation to a proxy that has the current slots: not every change updates slots.
-    pub(crate) async fn stamp(&self, proxy: &Proxy) -> Result<(), ProxyError> {
+    pub(crate) async fn send_generation(&self, proxy: &Proxy) -> Result<(), ProxyError> {
         let Ok(_turn) = self.filling(&proxy.token).try_lock_owned() else { return Ok(()) };
         if self.is_outdated(&proxy.token) {
             return Ok(());

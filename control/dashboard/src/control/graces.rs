@@ -1,4 +1,5 @@
-//! The time that primaries get for big keys. `migrations/grace.rs` grants it.
+//! Graces: the extra time for which a primary may be silent without a failover, because a big key
+//! blocks it. `migrations/grace.rs` grants them.
 //!
 //! Bounds: [`GRACE_MAX`]; an entry expires unless a batch renews it.
 
@@ -51,6 +52,7 @@ impl Graces {
     }
 }
 
+/// The grace for a key of this size. The shift divides by the bytes of a megabyte.
 pub(crate) fn grace_for(bytes: u64) -> Duration {
     Duration::from_millis(bytes.saturating_mul(MS_PER_MEGABYTE) >> 20).min(GRACE_MAX)
 }

@@ -53,7 +53,8 @@ pub(crate) fn require(consent: Consent, risk: String) -> Result<()> {
     if consent == Consent::Missing {
         return Err(DashboardError::Unconfirmed(risk));
     }
-    // Outside of an order, no event records the risk.
+    // `ACCEPTED` only exists during an order. Outside of one, no event records the risk, so the
+    // error is ignored.
     let _ = ACCEPTED.try_with(|accepted| accepted.borrow_mut().push(risk));
     Ok(())
 }

@@ -42,6 +42,8 @@ pub(super) async fn fill(
     let deadline = Instant::now() + patience.limit;
     let can_cut_off = async {
         let silent = silent_primaries(forms, failover.after, &control.graces).await;
+        // A `codis-proxy` cannot cut off requests, so this branch never ends, and the ordinary
+        // update decides.
         if blocked::is_codis(client, proxy).await {
             return std::future::pending().await;
         }
@@ -53,8 +55,8 @@ pub(super) async fn fill(
         silent = can_cut_off => silent,
     };
     let filled = async {
-        // The slots of silent primaries are sent separately, because the proxy closes its connections to all
-        // servers of an update.
+        // The slots of silent primaries are sent separately. To cut off requests, the proxy closes
+        // its connections to all servers of an update, which must not hit the healthy ones.
         let is_blocked = |form: &SlotForm| primaries(form).any(|addr| silent.contains_key(addr));
         let (blocked, others): (Vec<_>, Vec<_>) = forms.iter().cloned().partition(is_blocked);
         let cutting = Patience { cut_off_after: Cause::Dead.cut_off_after(), ..patience };
@@ -82,7 +84,8 @@ async fn silent_primaries(
         sleep(CHECK_DELAY).await;
         let addrs: BTreeSet<&String> = forms.iter().flat_map(primaries).collect();
         let addrs: Vec<String> = addrs.into_iter().cloned().collect();
-        // A connection may be refused at once.
+        // A connection may be refused at once. The sleep makes sure that the whole time `after`
+        // passes in that case, too.
         let (mut silent, ()) = tokio::join!(silent_servers(&addrs, after), sleep(after));
         silent.retain(|addr, _| begun.elapsed() >= after + graces.of(addr));
         if !silent.is_empty() {

@@ -22,7 +22,7 @@ use crate::product::{
     Comparison, Lineage, Observation, PARKED, Policy, Product, Situation, compare,
 };
 
-/// A run id that no process has.
+/// A run id that no process has. A proxy that expects it accepts no process at that address.
 const NO_PROCESS: &str = "none";
 
 /// The lineages of all groups.
@@ -138,7 +138,8 @@ pub(crate) async fn update(
         return Ok(());
     }
     if !control.histories.lineages.borrow().contains_key(&id) {
-        // A group with this number may have existed before.
+        // A group with this number may have existed before, and left its document. Loading it tells
+        // the store the version that the write has to replace.
         control.store.load_document(Document::History(id)).await.map_err(DashboardError::Store)?;
     }
     control.store_document(Document::History(id), &lineage).await?;

@@ -31,7 +31,8 @@ impl Control {
         locked
     }
 
-    /// Fails if a hold would, but lets no client wait.
+    /// Fails if a hold would, because a proxy does not accept updates. The update has no slots, so
+    /// no client waits.
     pub(crate) async fn check_holdable(&self) -> Result<()> {
         self.fill_within(&[], LOCK, Duration::ZERO).await
     }

@@ -61,7 +61,8 @@ impl Control {
                 *sum = sum.saturating_add(count);
             }
         }
-        // The sums are only comparable while the same proxies answer.
+        // The sums are only comparable while the same proxies answer. The joined run ids change
+        // whenever a proxy is added, restarts or is missing, which tells the reader so.
         let run_id = runs.into_iter().collect::<Vec<_>>().join(" ");
         SlotRequests { run_id, slot_requests: sums, activity }
     }

@@ -102,7 +102,7 @@ impl Losses {
     }
 
     /// Whether the promotion of a group may continue without its primary (INVARIANT F-8).
-    pub(crate) fn is_accepted(&self, group: u16) -> bool {
+    pub(crate) fn has_pending_record(&self, group: u16) -> bool {
         #[cfg(feature = "sim")]
         if crate::sim::has_defect(crate::sim::Defect::AcceptedLoss) {
             return true;
@@ -183,7 +183,7 @@ pub(crate) async fn begin(
 
 /// Removes the pending record of a group: nothing is lost.
 pub(crate) async fn discard(control: &Control, group: u16) -> Result<()> {
-    if !control.losses.is_accepted(group) {
+    if !control.losses.has_pending_record(group) {
         return Ok(());
     }
     change(control, |records| records.retain(|record| !record.is_pending_for(group))).await

@@ -79,7 +79,8 @@ impl Control {
             })
         };
         if !has_data() {
-            // A new process is compared with its replicas.
+            // A new process is only accepted after a comparison with its replicas, so they are
+            // asked again.
             self.servers.refresh(self.servers_of(group).into_iter().skip(1).collect()).await;
         }
         if !has_data() {
@@ -92,10 +93,10 @@ impl Control {
 impl CheckedPrimaries<'_> {
     /// The context of connections that only reach these processes.
     pub(crate) fn context(&self) -> TransferContext {
-        self.bound(self.control.context())
+        self.with_run_ids(self.control.context())
     }
 
-    fn bound(&self, context: TransferContext) -> TransferContext {
+    fn with_run_ids(&self, context: TransferContext) -> TransferContext {
         #[cfg(feature = "sim")]
         if crate::sim::has_defect(crate::sim::Defect::UnconfirmedProcess) {
             return context;
@@ -123,7 +124,7 @@ impl CheckedPrimaries<'_> {
             options,
             keeps_target: self.control.read(|product| batch.keeps_target(product)),
         };
-        let context = self.bound(self.control.context_between(batch.source, batch.target));
+        let context = self.with_run_ids(self.control.context_between(batch.source, batch.target));
         Some(KeyTransfer::new(request, context, observer))
     }
 
@@ -175,7 +176,8 @@ impl CheckedPrimaries<'_> {
         }
         for (group, before) in &self.by_group {
             let now = self.control.check_primary(*group).await?;
-            // A primary forgets its branch when it gets a new backlog.
+            // Another branch shows that the process was a replica in between. A missing one does
+            // not, because a primary forgets its branch when it gets a new backlog.
             if now.run_id != before.run_id || (now.branch.is_some() && now.branch != before.branch)
             {
                 return Err(DashboardError::Server(format!(

@@ -106,7 +106,8 @@ impl Control {
                 }
                 sleep(SET_PAUSE).await;
             }
-            // Another leader may have added members.
+            // Another leader may have added members that this one has not waited for. So the result
+            // only holds if this leader may still act.
             if self.may_act() && self.primary(group) == primary {
                 Ok(())
             } else {
@@ -140,7 +141,8 @@ pub(crate) async fn have_all(
         }
         Some(())
     };
-    // ORDER: the comparison uses the answers that had the offset (INVARIANT I-5).
+    // ORDER: the comparison comes last, so that it uses the answers that had the offset. They show
+    // whether a replica has refused one of these writes (INVARIANT I-5).
     timeout(OFFSET_TIMEOUT, compared).await == Ok(Some(()))
         && control
             .comparison(group)

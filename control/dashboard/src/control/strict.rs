@@ -31,11 +31,13 @@ pub(crate) async fn check_spare(control: &Control, group: u16, addr: &str) -> Re
         .filter(|members| members.len() > 1 && members.contains_key(addr));
     let Some(members) = members else { return Ok(()) };
     let mut others = Vec::from_iter(members.into_keys());
-    // A member that has just died is still in the set.
+    // A member that has just died is still in the set, so only those that answer count. If `addr`
+    // itself is silent, the others are not checked.
     let silent = control.servers.silent(&others, ANSWER_TIMEOUT).await;
     others.retain(|other| {
         other != addr && (silent.contains_key(addr) || !silent.contains_key(other))
     });
+    // The set includes the primary, so a replica is only left with two members.
     if others.len() > 1 {
         return Ok(());
     }

@@ -133,7 +133,8 @@ impl Control {
             };
             let error = filled.err()?;
             self.updates.outdated.borrow_mut().insert(proxy.token.clone());
-            // INVARIANT F-7.
+            // INVARIANT F-7. A proxy without a lease sends no requests, so it cannot use its old
+            // slots, and counts as updated.
             if turn.is_some() && self.leases.revoke(&proxy.token, lease_limit).await {
                 warn!(self.log, "a proxy that does not answer has no lease: it sends no requests \
                                  until its slots are updated";
@@ -156,13 +157,14 @@ impl Control {
         let _turn = self.filling(&proxy.token).lock_owned().await;
         self.check_current().map_err(UpdateError::OutdatedStore)?;
         if self.read(|product| product.proxy(&proxy.token).is_none()) {
-            // A removed proxy would never receive later updates.
+            // A removed proxy would never receive later updates, so it must not get slots with
+            // which it could serve clients.
             return Err(UpdateError::Removed);
         }
         let forms = self.read(|product| product.all_forms(proxy));
         self.proxies.fill(proxy, &forms, || self.next_update(), FILL).await?;
         self.updates.outdated.borrow_mut().remove(&proxy.token);
-        // INVARIANT F-7.
+        // INVARIANT F-7. Only now that the proxy has all current slots may it get a lease again.
         Ok(self.leases.allow(&proxy.token).await?)
     }
 
@@ -194,7 +196,7 @@ impl Control {
     /// Compares the slots of a proxy with those of the product, unless an update is in progress. Updates the
     /// proxy if they differ.
     pub(crate) async fn compare_proxy(&self, proxy: &Proxy) -> Result<(), UpdateError> {
-        let is_open = self.leases.is_open(&proxy.token);
+        let needs_order = self.leases.needs_order(&proxy.token);
         let differs = {
             let Ok(_turn) = self.filling(&proxy.token).try_lock_owned() else { return Ok(()) };
             let slots = self.proxies.slots(proxy).await?;
@@ -204,7 +206,7 @@ impl Control {
                 (form.id, form.locked, form.backend_addr.clone(), source)
             };
             let differs = !slots.iter().map(key).eq(expected.iter().map(key));
-            if !differs && (is_open || self.leases.may_be_revoked(&proxy.token)) {
+            if !differs && (needs_order || self.leases.may_be_revoked(&proxy.token)) {
                 self.send_sets(proxy).await?;
                 self.leases.allow(&proxy.token).await?;
             }
@@ -215,13 +217,14 @@ impl Control {
                 warn!(self.log, "updating a proxy whose slots are out of date";
                     "proxy" => &proxy.admin_addr);
             } else {
-                // Also for an ordinary change that is stored, and whose update has not begun yet.
+                // No update has failed here. The slots also differ after an ordinary change that is
+                // stored, and whose update has not begun yet. So this is no warning.
                 slog::info!(self.log, "updating a proxy whose slots are out of date";
                     "proxy" => &proxy.admin_addr);
             }
             self.fill_proxy(proxy).await?;
         }
-        if is_open {
+        if needs_order {
             self.enroll(proxy, false).await?;
         }
         Ok(())

@@ -236,7 +236,7 @@ impl Api {
                 self.change(Method::POST, &url, replica_form(group, replica)).await
             }
             OldDashboardClient::Codis3(_) => {
-                self.change_new(&format!("group/promote/{{x}}/{group}/{replica}")).await
+                self.change_codis3(&format!("group/promote/{{x}}/{group}/{replica}")).await
             }
         }
     }
@@ -249,8 +249,9 @@ impl Api {
                 self.change(Method::PUT, &url, replica_form(group, server)).await
             }
             OldDashboardClient::Codis3(_) => {
-                match self.change_new(&format!("group/action/create/{{x}}/{server}")).await {
-                    // Another process was faster.
+                match self.change_codis3(&format!("group/action/create/{{x}}/{server}")).await {
+                    // Another process has requested the synchronization first, which has the same
+                    // effect.
                     Err(ChangeError::Other(cause)) if cause.ends_with(REQUESTED) => Ok(()),
                     result => result,
                 }
@@ -258,7 +259,7 @@ impl Api {
         }
     }
 
-    async fn change_new(&self, path: &str) -> Result<(), ChangeError> {
+    async fn change_codis3(&self, path: &str) -> Result<(), ChangeError> {
         let path = path.replace("{x}", dashboard_xauth(&self.product_name).expose());
         self.change(Method::PUT, &self.url(&format!("/api/topom/{path}")), Vec::new()).await
     }
@@ -326,6 +327,7 @@ fn group(old: OldGroup) -> Group {
     let mut servers = old.servers.unwrap_or_default();
     let has_primary = servers.iter().any(|server| server.kind == "master");
     servers.retain(|server| has_primary && server.kind != "offline");
+    // `false` sorts first, so the primary does.
     servers.sort_by_key(|server| server.kind != "master");
     let servers = servers
         .into_iter()

@@ -86,7 +86,8 @@ async fn watch_in_session(
     let paths = find(coordinator, &api.product_name).await?;
     let mut reported = BTreeSet::new();
     loop {
-        // ORDER: a proxy registers before it creates its fence.
+        // ORDER: the fences are read before the registrations. A proxy registers before it creates
+        // its fence, so the fence of a proxy that is just starting never seems stale.
         let mut stale = coordinator.list(&paths.fences()).await?.unwrap_or_default();
         let registered = api.registered_proxies().await;
         stale.retain(|addr| registered.as_ref().is_ok_and(|all| !all.contains(addr)));
@@ -119,7 +120,8 @@ async fn is_dead(api: &Api, addr: &str) -> bool {
             return false;
         }
     }
-    // ORDER: last, because a new process registers before it opens the port.
+    // ORDER: the registration is checked last. A new process registers before it opens the port, so
+    // it is noticed although its port still refuses connections.
     api.registered_proxies().await.is_ok_and(|all| all.iter().all(|proxy| proxy != addr))
 }
 

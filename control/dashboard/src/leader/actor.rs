@@ -217,7 +217,8 @@ impl Handler<Execute> for DashboardActor {
                 .await;
             state.orders.set(state.orders.get() - 1);
             match done {
-                // The steps that the order has already made are not undone.
+                // The steps that the order has already made are not undone. So the error must not
+                // suggest that nothing was changed.
                 Err(DashboardError::NoLeader) => Err(DashboardError::Unfinished(
                     "this dashboard has stopped leading during the request".to_owned(),
                 )),
@@ -243,7 +244,8 @@ impl Handler<GrantLease> for DashboardActor {
     type Result = bool;
 
     fn handle(&mut self, GrantLease(token): GrantLease, _: &mut Self::Context) -> bool {
-        // INVARIANT F-20: the next process may start while this one still has connections.
+        // INVARIANT F-20: the next process assumes that this one has granted nothing since its own
+        // start. It may start while this one still has connections, so a stopping process refuses.
         if self.0.is_stopping.get() {
             return false;
         }
@@ -358,7 +360,9 @@ impl State {
                 Elected::Follower(leader, watch) => {
                     if self.is_own(&leader) {
                         if matches!(self.place, Place::Directory(_)) {
-                            // On a full disk, the old session cannot be deleted. This write changes nothing, but has the error.
+                            // On a full disk, the old session cannot be deleted, and this dashboard
+                            // would wait without a reason. This write changes nothing, but fails
+                            // with the error of the disk.
                             let check =
                                 Change::Check { path: NodePath::root(), version: Version(0) };
                             coordinator.multi(&[check]).await?;
@@ -392,7 +396,7 @@ impl State {
                     );
                     store.is_exclusive = matches!(self.place, Place::Directory(_));
                     let led = self.lead(store, proxies, coordinator.session()).await;
-                    // So that another dashboard can lead at once.
+                    // The session is closed, so that another dashboard can lead at once.
                     let _ = coordinator.close().await;
                     return led.inspect(|()| backoff.reset());
                 }

@@ -72,7 +72,8 @@ impl Health {
     pub(crate) fn members(&self) -> Vec<MemberReport> {
         let members = self.place.members();
         if members.is_empty() {
-            // Nobody could lead without the only member.
+            // A single member is not asked. It must be answering, because nobody could lead without
+            // it.
             return Vec::from_iter(
                 self.place.member_addr().map(|addr| MemberReport { addr, answers: Some(true) }),
             );
@@ -111,6 +112,8 @@ impl Health {
         let now =
             BTreeMap::from_iter(dashboards.iter().map(|one| (one.admin_addr.clone(), one.clone())));
         let known = Vec::from_iter(self.running.take().into_keys().chain(self.missing.take()));
+        // Only as many count as missing as are needed to reach the earlier number, up to
+        // `DASHBOARDS_WANTED`. So a new dashboard at another address replaces a missing one.
         let count = known.len().min(DASHBOARDS_WANTED).saturating_sub(now.len());
         self.missing.replace(
             known.into_iter().filter(|addr| !now.contains_key(addr)).take(count).collect(),

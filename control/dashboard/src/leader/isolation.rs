@@ -48,8 +48,8 @@ pub(crate) async fn run(control: Rc<Control>, observer: Rc<Observer>) {
 /// Whether this leader has lost all of `addrs` (INVARIANT F-10). The time limit is the session timeout, as
 /// for a leader that has crashed.
 async fn has_lost(control: &Control, addrs: &[String], silent_for: Duration) -> bool {
-    // ORDER: the servers are asked last, because they may have just returned. If they refuse
-    // requests, they refuse those of every leader.
+    // ORDER: the servers are asked last, because they may have just returned. An error counts as an
+    // answer: a server that refuses requests refuses those of every leader.
     silent_for >= control.settings.timeouts.session
         && !addrs.is_empty()
         && may_answer_others(control, addrs).await

@@ -80,7 +80,8 @@ impl Polling {
         self.asked.borrow_mut().remove(addr);
         let Ok(info) = answer else { return };
         self.observer.note_answer_of_server();
-        // A replica may be synchronizing, and a migration has its own check of the memory.
+        // The growth of a replica may come from a synchronization, and that of a target from its
+        // migration, which has its own check of the memory. Neither predicts a full primary.
         let is_growth_temporary = |product: &Product| {
             let group = product.group_of_server(addr).map(|group| group.id).unwrap_or_default();
             product.primary(group) != Some(addr)

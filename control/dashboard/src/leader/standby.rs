@@ -105,6 +105,7 @@ impl Standby {
     /// Stops the watch, because this dashboard leads. Returns the detector and the known dashboards. Without
     /// the dashboards, the detector would drop the times of silence that they have reported.
     pub(crate) fn pause(&self, control: &Control) -> (Detector, Vec<Dashboard>) {
+        // Dropping the set aborts its tasks.
         self.tasks.take();
         control.servers.inherit(&self.watch.servers);
         self.watch.servers.retain(&[]);
@@ -166,10 +167,12 @@ impl Watch {
             self.servers.retain(&addrs);
             self.parked.borrow_mut().retain(|addr, _| addrs.contains(addr));
             for (group, lineage) in groups.into_values() {
+                // Only automatic failovers need the replicas. Otherwise just the primary is asked.
                 let count =
                     if self.settings.failover.mode == FailoverMode::On { usize::MAX } else { 1 };
                 for (place, server) in group.servers.iter().enumerate().take(count) {
-                    // A server that hangs does not delay the others.
+                    // A server whose last question is still open is skipped, so that it does not
+                    // delay the others.
                     if !asked.borrow_mut().insert(server.addr.clone()) {
                         continue;
                     }
@@ -187,6 +190,7 @@ impl Watch {
                 }
             }
             sleep(STATE_PERIOD).await;
+            // Removes the tasks that have ended, so that the set does not grow.
             while requests.try_join_next().is_some() {}
         }
     }
@@ -230,8 +234,9 @@ impl Watch {
                     Observers::of(&self.settings.model, dashboards, proxies.clone()),
                 )
             };
-            // INVARIANT F-23: a round of the detector continues when its standby task is aborted. A gap
-            // between rounds would look like a suspension of this process.
+            // INVARIANT F-23: a round of the detector is a task of its own, so it continues when
+            // the standby task is aborted. A gap between rounds would look like a suspension of
+            // this process, and the silence would begin again.
             let watch = Rc::clone(&self);
             let round =
                 spawn_local(async move { watch.detector.round(&primaries, observers).await });

@@ -76,7 +76,8 @@ impl Leader {
         let backup = store.load_optional(Document::Backup).await?;
         let backup_status = store.load_optional(Document::BackupStatus).await?;
         let delays = store.load_optional(Document::SyncDelays).await?;
-        // Only a document that was read can be replaced.
+        // The content is not needed here. But a write needs the version of the node, so only a
+        // document that was read can be replaced.
         store.load_document(Document::ConfirmedRules).await?;
         let store = Rc::new(store);
         let leases = Leases::load(Rc::clone(&store), Rc::clone(&proxies), lease_source).await?;
@@ -180,7 +181,8 @@ impl Leader {
     ) -> Vec<Problem> {
         let control = &self.control;
         if let Some(outdated) = control.outdated_problem() {
-            // All others would be derived from the wrong product.
+            // All other problems would be derived from the wrong product, so only this one is
+            // shown.
             return vec![outdated];
         }
         let mut problems = self.observer.read(|last| {

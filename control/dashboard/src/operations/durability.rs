@@ -51,15 +51,15 @@ pub(crate) async fn set(control: &Control, mode: DurabilityMode) -> Result<Order
         let unknown = check_product(control).await?;
         store(DurabilityMode::On).await?;
         let joined = async {
-            while !unprotected(control).is_empty() {
+            while !unprotected_groups_text(control).is_empty() {
                 control.changed.notified().await;
             }
         };
-        // The result names the groups that are late.
+        // A timeout is no error here: the result of the order names the groups that are late.
         let _ = timeout(JOIN_TIMEOUT, joined).await;
         control.warn(unknown).await;
     }
-    let missing = unprotected(control);
+    let missing = unprotected_groups_text(control);
     if mode == DurabilityMode::Strict && before != mode && !missing.is_empty() {
         return Err(DashboardError::Unfinished(format!(
             "durability is on, but not strict: that would refuse all writes of the groups \
@@ -101,7 +101,8 @@ async fn check_product(control: &Control) -> Result<Option<String>> {
     {
         match control.refuse_flaw(&addr, Severity::Contested).await {
             Err(refusal @ DashboardError::Refused(_)) => return Err(refusal),
-            // A silent primary gets no in-sync set, and `status` reports its Sentinels when it answers.
+            // A silent primary only causes a warning. It gets no in-sync set while it is silent,
+            // and `status` reports its Sentinels when it answers.
             Err(_) => unknown.push(Flaw::silent(&addr)),
             Ok(()) => {}
         }
@@ -110,7 +111,7 @@ async fn check_product(control: &Control) -> Result<Option<String>> {
 }
 
 /// The numbers of the groups with slots that have no in-sync replica.
-fn unprotected(control: &Control) -> String {
+fn unprotected_groups_text(control: &Control) -> String {
     control.read(|product| {
         let groups = product
             .used_groups()

@@ -120,6 +120,8 @@ impl Failover {
         let mut all = histories::compare_groups(&self.control, |group| {
             is_wanted(group).then(|| self.policy(group, false))
         });
+        // Obstacles take time to find, so the first pass leaves them out for primaries that answer.
+        // Groups whose primary has lost its data need them, and are compared again.
         let lost: BTreeSet<u16> = all
             .iter()
             .filter(|(_, one)| one.primary == PrimaryState::Lost)
@@ -233,7 +235,8 @@ impl Failover {
             _ => String::new(),
         };
         let event = format!("group {group}: the primary {addr} is dead{advice}");
-        // The next round must not wait for the coordinator.
+        // The event is stored by a task of its own, because the next round must not wait for the
+        // coordinator.
         let term = Rc::clone(control);
         control.spawn(async move { term.report_result(event, obstacle).await });
     }
@@ -257,7 +260,8 @@ impl Failover {
             let primary = || term.primary(group).unwrap_or_default();
             let old = primary();
             let done = promotions::promote(&term, group, &new, cause).await;
-            // The last step is repeated until all proxies have the new slots.
+            // If the replica is the primary already, the failover has succeeded despite the error:
+            // its last step is repeated until all proxies have the new slots.
             let error = match &done {
                 Err(error) if primary() != new => Some(error.to_string()),
                 _ => None,
@@ -312,7 +316,7 @@ impl Failover {
         let addr = group.servers.first().map_or("", |server| &server.addr);
         let dead_for = self.dead_for(addr).or_else(|| loading_for(control, group.id, addr));
         let repairs_roles = control.settings.failover.mode != FailoverMode::Off
-            && sentinels::responsible(control).is_none();
+            && sentinels::failover_obstacle(control).is_none();
         let end = self.end_of_primary(group);
         let is_refusing = end.is_some();
         let mut policy = Policy { repairs_roles, dead_for, is_refusing, ..Policy::default() };
@@ -340,7 +344,7 @@ impl Failover {
         let records = control.losses.records().into_iter();
         let failovers = records.filter(|record| record.group == group && !record.is_manual);
         Circumstances {
-            has_sentinels: sentinels::responsible(control).is_some(),
+            has_sentinels: sentinels::failover_obstacle(control).is_some(),
             mode: control.settings.failover.mode,
             lacks_second_observer: has_other_proxy && observers.is_some_and(|count| count < 2),
             is_durable: control.is_durable(),

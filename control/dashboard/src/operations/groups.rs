@@ -25,6 +25,7 @@ pub(crate) async fn add_replica(
     consent: Consent,
 ) -> Result<()> {
     new_servers::check(control, addr).await?;
+    // A dry run, so that an invalid request is refused before the data of the server is checked.
     control.read(|product| product.add_server(group, addr, datacenter))?;
     roles::check_replica(control, group, addr, consent).await?;
     control.change_one(|product| product.add_server(group, addr, datacenter)).await?;
@@ -50,7 +51,7 @@ pub(crate) async fn resend_all(control: &Control) -> Result<()> {
     let groups: Vec<u16> = control.read(|product| product.groups().map(|one| one.id).collect());
     control.fill(&all_slots()).await?;
     for group in groups {
-        set_in_sync(control, group).await?;
+        clear_out_of_sync(control, group).await?;
     }
     Ok(())
 }
@@ -67,7 +68,8 @@ pub(crate) async fn import(
         )
         .into());
     }
-    // A name of the old product may have no meaning on this machine.
+    // The old product may name a server by a host that has no meaning on this machine. So each
+    // primary is checked from here first.
     for addr in groups.iter().filter_map(|(_, addrs)| addrs.first()) {
         new_servers::check(control, addr).await?;
     }
@@ -78,11 +80,11 @@ pub(crate) async fn import(
 pub(crate) async fn resend_group(control: &Control, group: u16) -> Result<()> {
     control.read(|product| product.existing_group(group).map(drop))?;
     control.fill_group(group).await?;
-    set_in_sync(control, group).await
+    clear_out_of_sync(control, group).await
 }
 
 /// Notes that all proxies have the current version of a group.
-async fn set_in_sync(control: &Control, group: u16) -> Result<()> {
+async fn clear_out_of_sync(control: &Control, group: u16) -> Result<()> {
     control.change_if(|product| product.set_out_of_sync(group, false)).await.map(drop)
 }
 

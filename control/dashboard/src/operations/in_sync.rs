@@ -80,7 +80,8 @@ pub(crate) async fn watch(control: Rc<Control>, observer: Rc<Observer>, failover
         let begun = Instant::now();
         let changes = observer
             .read(|last| due_changes(&control, &Witnesses::of(last), &failover.ends, &mut groups));
-        // With hundreds of groups, the other tasks still get most of the time.
+        // The pause is eight times as long as the round took. So with hundreds of groups, the other
+        // tasks still get most of the time.
         let pause = (begun.elapsed() * 8).clamp(PAUSE_MIN, PERIOD);
         // INVARIANT I-6: if most observers do not reach a primary, its replica may be the healthy server, and
         // stays in the set.
@@ -105,7 +106,8 @@ pub(crate) async fn watch(control: Rc<Control>, observer: Rc<Observer>, failover
             }
         };
         join_all(changes.into_iter().map(apply)).await;
-        // After a promotion, writes wait until the old primary has left.
+        // A change of the product ends the wait early, because after a promotion, writes wait until
+        // the old primary has left the set.
         let _ = tokio::join!(sleep(pause), timeout(PERIOD, changed));
     }
 }
@@ -191,7 +193,8 @@ pub(crate) async fn deliver(control: Rc<Control>) {
             control.changed.notified().await;
             continue;
         }
-        // INVARIANT I-4.
+        // INVARIANT I-4. A join only completes after all proxies have this version of the sets, and
+        // so wait for the joining replica.
         if delivered.as_ref() == Some(&current) || control.send_settings().await.is_ok() {
             for (group, old) in joins {
                 let primary = control.primary(*group).unwrap_or_default();

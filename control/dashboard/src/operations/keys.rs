@@ -76,7 +76,7 @@ pub(crate) async fn execute(
 fn layout_of(control: &Control, product: &Product) -> Result<KeyLayout, Refusal> {
     product.admit(Operation::KeyStep)?;
     if product.slots().iter().any(|slot| slot.group_id == 0) {
-        // If the text has this ending, the command line waits for the slots.
+        // The command line recognizes the ending `LATER`, and then waits for the slots.
         return Err(Refusal::new(format!("some slots have no group: {LATER}")));
     }
     Ok(current_layout(control, product))

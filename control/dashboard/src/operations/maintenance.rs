@@ -92,6 +92,8 @@ pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String> {
         let deadline = Instant::now() + FOLLOW_TIMEOUT;
         wait_for_role(control, group.id, addr, deadline).await?;
         // A replica that has got a later PING of the old primary needs a snapshot of the new one.
+        // So the order waits until another replica is current again, before the server may be
+        // stopped.
         while has_spare
             && Instant::now() < deadline
             && !has_other_replica(control, group.id, addr).await
@@ -158,7 +160,7 @@ pub(crate) async fn expect_restore(
             .await
             .map(|()| OrderResult::Done);
     }
-    if let Some(obstacle) = crate::operations::sentinels::responsible(control) {
+    if let Some(obstacle) = crate::operations::sentinels::failover_obstacle(control) {
         return Err(Refusal::new(obstacle.to_string()).into());
     }
     control.read(|product| {
@@ -177,7 +179,8 @@ pub(crate) async fn expect_restore(
 /// Whether another replica of the group is up to date, and answers.
 async fn has_other_replica(control: &Control, group: u16, addr: &str) -> bool {
     let current = control.comparison(group).map(|one| one.current).unwrap_or_default();
-    // After a promotion, the synchronization of the replicas is still pending.
+    // After a promotion, the synchronization of the replicas is still marked as pending. So the
+    // comparison decides here, and not that mark.
     let replicas = control.servers_of(group).into_iter().skip(1);
     let others = Vec::from_iter(replicas.filter(|other| other != addr && current.contains(other)));
     control.servers.silent(&others, PERIOD).await.len() < others.len()
@@ -237,7 +240,7 @@ async fn use_again(control: &Control, addr: &str, server: &Maintained) -> Result
     let Some(group) = control.read(|product| product.group_of_server(addr).cloned()) else {
         return Ok(());
     };
-    // The server may have been promoted in the meantime.
+    // The server may have been promoted in the meantime. As the primary, it has nobody to follow.
     if group.servers.first().is_some_and(|first| first.addr != addr) {
         crate::operations::roles::request(control, addr).await?;
     }

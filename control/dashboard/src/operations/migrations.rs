@@ -189,7 +189,7 @@ impl Migrations {
         let has_one = |running: &&Rc<Running>| {
             running.progress.borrow().slots.iter().any(|slot| slots.contains(slot))
         };
-        // A copy ends when one of its slots is no longer pending.
+        // A copy needs no flag: it ends by itself when one of its slots is no longer pending.
         let found = running
             .values()
             .filter(has_one)
@@ -242,7 +242,8 @@ impl Migrations {
     /// The next batch that may start, if the limit for running batches allows one.
     fn next(&self) -> Option<Batch> {
         let control = &self.control;
-        // The targets of a copy count as one batch.
+        // The targets of a copy count as one batch, so batches are counted by their source. Offline
+        // slots all have the source 0, so only for them the target is kept to tell them apart.
         let sources = self
             .progress()
             .into_iter()

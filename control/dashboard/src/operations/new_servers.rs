@@ -27,7 +27,8 @@ const CHAIN_MAX: usize = 8;
 pub(crate) async fn check(control: &Control, addr: &str) -> Result<()> {
     config::check_server(addr).map_err(|error| Refusal::new(error.to_string()))?;
 
-    // A `codis-proxy` answers INFO like one of its servers.
+    // A `codis-proxy` answers INFO like one of its servers, so it can only be recognized by its
+    // address.
     if control.read(|product| product.proxies().iter().any(|one| one.proxy_addr == addr)) {
         return Err(Refusal::new(format!(
             "{addr} is a proxy, not a server: name a Redis or Valkey server"
@@ -192,7 +193,8 @@ async fn risk(
             change => with_groups.apply(std::slice::from_ref(change)),
         }
     }
-    // Only groups that exist already can have other keys.
+    // Only groups that exist already can have keys that the new slots would hide. Without any, no
+    // search is needed.
     if before.groups().all(|group| group.servers.is_empty()) {
         return Ok(None);
     }
@@ -235,6 +237,7 @@ fn has_slots(product: &Product) -> bool {
 
 /// Offline slots in even ranges.
 fn spread(product: &Product, groups: &[u16]) -> Vec<(u16, u16)> {
+    // The index 0 means that no migration of the slot is requested.
     let slots = product.slots_where(|slot| slot.group_id == 0 && slot.action.index == 0);
     let len = slots.len();
     let group = |place: usize| groups.get(place * groups.len() / len.max(1)).copied();

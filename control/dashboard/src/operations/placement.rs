@@ -39,7 +39,8 @@ pub(crate) async fn begin(control: &Control) {
         && control.read(|product| product.groups().next().is_none());
     let set = control.settings.placement.clone();
     if is_new && control.read(|product| *product.placement() != set) {
-        // After an error the leader has resigned. The proxies are updated when they are queried.
+        // The error needs no handling, because the leader has then resigned. No update is sent
+        // either: the proxies get the rules when they are queried.
         let _ = control.change(|_| Ok(vec![ProductChange::Placement(set)])).await;
     }
 }
@@ -48,6 +49,7 @@ pub(crate) async fn begin(control: &Control) {
 pub(crate) async fn run(control: Rc<Control>, turn: Rc<RuleTurn>) {
     let mut last = String::new();
     loop {
+        // `replace` returns the previous error, so an error that repeats is only logged once.
         if let Ok(_turn) = turn.try_lock()
             && let Err(error) = resume(&control).await
             && std::mem::replace(&mut last, error) != last
@@ -86,7 +88,8 @@ async fn resume(control: &Control) -> Result<(), String> {
     }
     let verb = if rules.rules == *new { "complete" } else { "undo" };
     let result = set(control, &before, rules).await;
-    // A proxy that has missed the end gets it when it answers.
+    // The change is over once it is stored, even if `result` is an error: a proxy that has missed
+    // the end gets it when it answers.
     if control.read(|product| product.placement().next.is_none()) {
         control.report(format!("{verb} an interrupted change of the placement rules")).await;
     }
@@ -141,7 +144,8 @@ pub(crate) async fn change(
     Ok(OrderResult::Done)
 }
 
-/// Refuses joins while a dashboard runs that could not take over.
+/// Refuses join rules (`@join:`) while a dashboard runs whose version does not know them, and so
+/// could not take over as the leader.
 async fn check_dashboards(control: &Control) -> Result<(), Refusal> {
     let running =
         control.store.dashboards().await.map_err(|error| Refusal::new(error.to_string()))?;
@@ -182,13 +186,15 @@ async fn set(control: &Control, before: &Product, set: RuleSet) -> Result<(), St
     };
     let unconfirmed = [(Document::ConfirmedRules, Some(b"null".to_vec()))];
     control.change_with(&unconfirmed, plan).await?;
-    // New rules wait for the requests of all slots. An update only ends the requests to a primary that hangs
-    // if the update names the slots of that primary.
+    // New rules wait for the requests of all slots. An update only ends the requests to a primary
+    // that hangs if it names the slots of that primary. So all slots are sent, although none has
+    // changed.
     control.fill(&all_slots()).await?;
     if set.next.is_none() {
         return Ok(());
     }
-    // A proxy may have joined meanwhile, and proxies without a lease get no updates.
+    // A successful update does not prove that all proxies have the rules: one may have joined
+    // meanwhile, and proxies without a lease get no updates. So each one is asked.
     let reports = reports(control).await?;
     if reports.iter().all(|(report, _)| report.placement == set) {
         Ok(control.store_document(Document::ConfirmedRules, &set).await?)

@@ -62,7 +62,8 @@ pub(crate) async fn run(control: Rc<Control>) {
     }
     loop {
         let changed = control.changed.notified();
-        // The proxies could not be updated before.
+        // A promotion stays in `Finished` if the proxies could not be updated, so that step is
+        // repeated.
         for group in open_promotions(&control, |state| state == PromotingState::Finished) {
             continue_later(&control, group);
         }
@@ -151,7 +152,8 @@ pub(crate) async fn promote(
         Ok(promoted) => finish(control, group).await.map(|()| promoted),
         Err(error) => abort(control, group).await.and(Err(error)),
     };
-    // ORDER: the next promotion may begin during the update, and belongs to its own request.
+    // ORDER: the guard is dropped before the update. The next promotion of the group may begin
+    // during the update, and a later drop would remove the note of that request.
     drop(promoting);
     update_proxies(control, group).await;
     promoted
@@ -190,7 +192,7 @@ async fn give_back(control: &Control, group: u16) -> Result<()> {
     let accepted = control.histories.of(group).run_id;
     let is_parked = |state: &ServerState| state.run_id == accepted && state.follows(PARKED);
     if control.servers.last_state(&old).as_ref().is_some_and(is_parked) {
-        // After an error, `roles.rs` sets the role again.
+        // The error is ignored, because `roles.rs` then sets the role again.
         let _ = control.servers.set_role(&old, NewRole::Primary, is_parked).await;
     }
     control.change_if(|product| undo_promotion(product, group)).await.map(drop)
@@ -256,8 +258,9 @@ async fn finish_promotion(control: &Control, group: u16, promoting: Promoting<'_
 async fn finish_prepared(control: &Control, group: u16) -> Result<()> {
     let replica = promoted_replica(control, group);
     let role = control.servers.role(&replica).await;
-    // INVARIANT F-8.
-    let is_planned = !control.losses.is_accepted(group);
+    // INVARIANT F-8. Without a stored record of a loss, the promotion counts as planned, and so has
+    // to wait for the last writes of the primary.
+    let is_planned = !control.losses.has_pending_record(group);
     if !role.is_ok_and(|role| role.primary.is_none())
         && let Err(error) = catch_up(control, group, &replica, is_planned).await
     {
@@ -321,7 +324,8 @@ async fn has_returned(control: &Control, group: u16, old: &str) -> bool {
     {
         return false;
     }
-    // A primary that answers PING, but not INFO, is only busy.
+    // The primary has answered PING. If it does not answer INFO, it is only busy, so `Silent`
+    // counts as returned below.
     let _ = control.servers.info(old).await;
     let compared = control.comparison(group);
     compared.is_some_and(|one| match one.primary {
@@ -384,7 +388,8 @@ async fn catch_up(
         }
     }
     if is_alive && control.is_durable() {
-        // What the replica lacks after that time was not written by a client.
+        // The replica has all writes of clients already. What it lacks after that time was not
+        // written by a client, so a failure here is only a warning.
         let ended = timeout(LAST_BYTES_TIMEOUT, end_stream(control, group, &old, replica)).await;
         if let Err(error) = ended.unwrap_or(Err(StreamError::Late)) {
             warn!(
@@ -422,7 +427,8 @@ async fn end_stream(
 ) -> Result<(), StreamError> {
     let accepted = control.histories.of(group).run_id;
     let is_accepted = |state: &ServerState| state.run_id == accepted && state.link.is_none();
-    // The old primary may be parked after an error, too.
+    // The old primary may be parked after an error, too. So the wait for the offsets comes first,
+    // and the error is returned afterwards.
     let parked = control.servers.set_role(old, NewRole::Parked, is_accepted).await;
     while control.servers.offsets(old, replica).await?.is_some_and(|(end, reached)| reached < end) {
         sleep(OFFSET_PAUSE).await;
@@ -449,7 +455,7 @@ async fn complete(control: &Control, group: u16) -> Result<()> {
     if state_of(control, group) == PromotingState::Prepared {
         let new = promoted_replica(control, group);
         make_primary(control, group, &new).await?;
-        let is_failover = control.losses.is_accepted(group);
+        let is_failover = control.losses.has_pending_record(group);
         let switched = |product: &Product| {
             let left = is_failover.then(|| product.without_last_partner(group, &new)).flatten();
             Ok(Vec::from_iter([continue_promotion(product, group)?].into_iter().chain(left)))

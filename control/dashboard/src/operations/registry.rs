@@ -86,7 +86,8 @@ impl ProxyRegistry {
         }
         let rounds = idle.entry(token.to_owned()).or_default();
         *rounds += 1;
-        // After an error, the next attempt is later.
+        // True only in each tenth round, so that a removal that has failed is not repeated in every
+        // round.
         rounds.is_multiple_of(IDLE_ROUNDS)
     }
 
@@ -94,11 +95,12 @@ impl ProxyRegistry {
     pub(crate) async fn attend(&self, proxy: &Proxy, stats: &Stats, must_compare: bool) {
         let control = &self.control;
 
-        if control.meet(proxy, stats).await.is_err() {
+        if control.check_generation(proxy, stats).await.is_err() {
             return;
         }
         if departures::has_ended(stats) {
-            // The proxy may not have the address of this leader. After an error, the leader has resigned.
+            // The proxy may not have the address of this leader, and so cannot sign off. It is
+            // removed here instead. After an error, the leader has resigned.
             let _ = departures::remove(self, proxy, stats).await;
             return;
         }
@@ -117,7 +119,8 @@ impl ProxyRegistry {
         } else if !stats.online && !stats.closed {
             match bring_online(self, proxy).await {
                 Ok(()) => info!(control.log, "a proxy was started"; "proxy" => &proxy.admin_addr),
-                // During a hot restart, the old process still answers some requests.
+                // During a hot restart, the old process still answers some requests, and refuses
+                // the start. That needs no warning: a later round reaches the new one.
                 Err(error) if error.is_proxy_closed() => {}
                 Err(error) => {
                     warn!(
@@ -143,13 +146,14 @@ async fn refresh(
     must_compare: bool,
 ) -> Result<(), UpdateError> {
     let is_behind = control.is_behind(stats);
-    // An old panel may only have the dashboard of the proxy's own machine, whose loss would then stop all failovers.
+    // The proxy's panel is updated at once. An old one may only have the dashboard of the proxy's
+    // own machine, whose loss would then stop all failovers.
     let has_old_panel = control.leases.has_old_panel(&proxy.token);
     if must_compare || is_behind || has_old_panel || control.is_outdated(&proxy.token) {
         control.compare_proxy(proxy).await?;
     }
     if is_behind {
-        control.stamp(proxy).await?;
+        control.send_generation(proxy).await?;
     }
     Ok(control.send_groups(proxy, stats).await?)
 }
@@ -311,7 +315,8 @@ impl From<StartError> for DashboardError {
 async fn bring_online(registry: &ProxyRegistry, proxy: &Proxy) -> Result<(), StartError> {
     let control = &registry.control;
     let failed = |error| StartError::Update { addr: proxy.admin_addr.clone(), error };
-    // ORDER: with its slots, the proxy connects to the primaries.
+    // ORDER: the expected run ids come first, because the proxy connects to the primaries as soon
+    // as it has its slots.
     self::expectations::send_first(control, proxy).await.map_err(|error| failed(error.into()))?;
     control.fill_proxy(proxy).await.map_err(failed)?;
     crate::operations::placement::check_proxy(control, proxy).await?;

@@ -103,7 +103,8 @@ impl Roles {
             if control.may_act() {
                 self.start_tasks();
             }
-            // With hundreds of groups, the other tasks still get most of the time.
+            // The pause is eight times as long as the comparison took. So with hundreds of groups,
+            // the other tasks still get most of the time.
             let pause = (begun.elapsed() * 8).clamp(MERGE_TIME, IDLE_PERIOD / 2);
             let woken = async {
                 tokio::select! {
@@ -122,14 +123,14 @@ impl Roles {
         let all = self.failover.compare(None);
         self.attempts.borrow_mut().retain(|addr, _| control.servers.last().contains_key(addr));
         let removed = control.histories.groups().into_iter().filter(|id| !all.contains_key(id));
-        let is_open = |(id, compared): &(&u16, &Comparison)| {
+        let needs_task = |(id, compared): &(&u16, &Comparison)| {
             self.failover.advise(**id, compared);
             self.park(**id, compared);
             self.delay_snapshot(compared);
             compared.lineage != control.histories.of(**id)
                 || compared.steps.iter().any(|step| self.is_due(**id, compared, step))
         };
-        for id in all.iter().filter(is_open).map(|(id, _)| *id).chain(removed) {
+        for id in all.iter().filter(needs_task).map(|(id, _)| *id).chain(removed) {
             if self.busy.borrow_mut().insert(id) {
                 let roles = Rc::clone(self);
                 control.spawn(async move {
@@ -156,7 +157,8 @@ impl Roles {
             if has_failed || !self.parking.borrow_mut().insert(addr.clone()) {
                 continue;
             }
-            // The event of the failover is enough.
+            // Parking during a failover gets no event of its own, because that of the failover is
+            // enough.
             let is_noted = !compared.steps.iter().any(|step| matches!(step, RoleStep::TakeOver(_)));
             let roles = Rc::clone(self);
             let addr = addr.clone();
@@ -217,11 +219,14 @@ impl Roles {
         if !control.may_act() {
             return Ok(());
         }
+        // ORDER: the lineage is stored before any step relies on it. The empty edit stores just
+        // what the last answers show.
         histories::update(control, id, |_| {}).await?;
         losses::correct(control, id).await?;
         let steps = due();
         for step in &steps {
-            // Each step takes time, in which the group can change.
+            // Each step takes time, in which the group can change. So the group is compared again
+            // before each one.
             if due().contains(step) {
                 self.take(id, step).await?;
             }
@@ -256,7 +261,8 @@ impl Roles {
             }
             RoleStep::Lead => {
                 note(control, id, self.change(id, &primary, NewRole::Primary).await);
-                // Proxies may use the primary now.
+                // Proxies may use the primary now, so the task that sends them the expected run ids
+                // is woken.
                 control.changed.notify_waiters();
             }
             RoleStep::Mark(addr, state) => return mark(control, id, addr, *state).await,
@@ -357,13 +363,15 @@ async fn mark(control: &Rc<Control>, id: u16, addr: &str, state: SyncState) -> R
         let is_idle =
             product.group(id).is_some_and(|group| group.promoting.state == PromotingState::Nothing);
         let is_same = is_idle && product.primary(id) == primary.as_deref();
-        // An operator may just have requested its synchronization.
+        // An operator may just have requested the synchronization of the server. The mark must not
+        // overwrite that, so it is only stored if the state is unchanged.
         let change = product.set_sync_state(addr, state)?;
         (is_same && sync_state(product) == state_before).then_some(change)
     };
     control.change_if(marked).await?;
     if control.read(|product| product.serves_reads(addr)) {
-        // A proxy that does not answer must not delay the repair of the group.
+        // The update has a task of its own, because a proxy that does not answer must not delay the
+        // repair of the group.
         let term = Rc::clone(control);
         control.spawn(async move {
             if let Err(error) = term.fill_group(id).await {

@@ -50,6 +50,7 @@ type States = BTreeMap<String, Observed<SentinelState>>;
 pub(crate) fn problem(control: &Control) -> Option<String> {
     let sentinels = control.read(|product| product.sentinels().servers.len());
     let quorum = control.settings.sentinels.quorum;
+    // The range begins at 1, because a product without Sentinels has no such problem.
     let is_short = (1..quorum).contains(&sentinels);
     let short = || {
         format!(
@@ -166,6 +167,7 @@ async fn follow(control: &Control, group: u16, named: &str) -> Result<()> {
         return Ok(());
     }
     // A Sentinel that was not reachable for a long time may name a server that is a replica by now.
+    // So the server itself has to report the role of a primary.
     if !control.servers.role(named).await.is_ok_and(|role| role.primary.is_none()) {
         return Ok(());
     }
@@ -261,7 +263,8 @@ async fn configure(control: &Control) -> Result<()> {
         *done = Configured { servers: sentinels.clone(), finished: BTreeSet::new() };
     }
     let states = read_states(control, &sentinels).await;
-    // A resync must not restore a primary that the Sentinels have just replaced.
+    // The product follows the Sentinels first. Otherwise the configuration would restore a primary
+    // that they have just replaced.
     follow_majority(control, &states, sentinels.len()).await;
     let (wanted, mut errors) = wanted(control, &states).await;
     let open: Vec<String> =
@@ -350,7 +353,8 @@ pub(crate) async fn remove(control: &Control, addr: &str, is_forced: bool) -> Re
         Ok(vec![ProductChange::Sentinels(Sentinels { servers, out_of_sync: true })])
     };
     control.change(removed).await?;
-    // Otherwise the removed Sentinel would count as an unknown Sentinel of these servers.
+    // The servers are asked for their Sentinels again. With the cached number, the removed Sentinel
+    // would count as an unknown one.
     control.all_servers().iter().for_each(|addr| control.servers.expire_settings(addr));
     Ok(())
 }
@@ -369,7 +373,8 @@ pub(crate) async fn release(control: &Control, group: u16) -> Result<()> {
         .iter()
         .filter_map(|(addr, released)| Some(format!("{addr}: {}", released.as_ref().err()?)))
         .collect();
-    // Sentinels that are not a majority cannot replace a primary.
+    // The Sentinels that have failed may still monitor the group. That is harmless unless they are
+    // a majority, which is needed to replace a primary.
     if failed.len() <= sentinels.len() / 2 {
         return Ok(());
     }
@@ -381,7 +386,7 @@ pub(crate) async fn release(control: &Control, group: u16) -> Result<()> {
 }
 
 /// Why the dashboard does not replace primaries; `None` if it does.
-pub(crate) fn responsible(control: &Control) -> Option<Obstacle> {
+pub(crate) fn failover_obstacle(control: &Control) -> Option<Obstacle> {
     #[cfg(feature = "sim")]
     if crate::sim::has_defect(crate::sim::Defect::IgnoredSentinels) {
         return None;

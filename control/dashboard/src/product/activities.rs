@@ -84,7 +84,8 @@ impl Operation {
         match self {
             Self::Move => match activity {
                 RuleChange | Import | Save | Load => true,
-                // A closed product gets the groups and the rules that its load needs.
+                // `ClosedForLoad` does not block a move, so that the operator can set up the groups
+                // and the rules that the load needs.
                 Move | MoveByKey { .. } | CleanUp | Promotion(_) | ClosedForLoad => false,
             },
             Self::RuleChange => match activity {
@@ -112,7 +113,9 @@ impl Operation {
                 MoveByKey { .. } | RuleChange | Import | Load | ClosedForLoad => true,
                 Move | CleanUp | Promotion(_) | Save => false,
             },
-            // Keys may be leaving their servers without a confirmation.
+            // During these activities, keys may be leaving their servers without a confirmation by
+            // replicas. A change of rules only moves keys if several groups are in use;
+            // `range(1..)` skips the 0 that stands for no group.
             Self::DurableWrites => match activity {
                 MoveByKey { source, has_arrived, .. } => source != 0 && !has_arrived,
                 RuleChange => product.used_groups().range(1..).count() > 1,
@@ -233,6 +236,7 @@ impl Product {
         begun.into_iter().try_for_each(|operation| self.admit(operation))
     }
 
+    /// The operation that a change begins. `None` if it only continues one, or needs no check here.
     fn begun_by(&self, change: &ProductChange) -> Option<Operation> {
         match change {
             ProductChange::Slot(new) => {
@@ -247,14 +251,16 @@ impl Product {
                 && *new != self.placement)
                 .then_some(Operation::RuleChange),
             ProductChange::Access(new) => {
-                // The load has its reservation already.
+                // The load has reserved the product already. As an `Import` it would wait for its
+                // own reservation, so closing the product counts as its next step.
                 let operation =
                     if self.is_load_exclusive { Operation::KeyStep } else { Operation::Import };
                 (self.access.is_open() && !new.is_open()).then_some(operation)
             }
             ProductChange::Durability(new) => (self.durability.mode.is_off() && !new.mode.is_off())
                 .then_some(Operation::DurableWrites),
-            // Only `idle_group` gives a group for a new change, and a promotion changes its own.
+            // A change of a group is admitted earlier: it begins with `idle_group`, which checks
+            // the table. The steps of a running promotion must not wait for that promotion.
             ProductChange::Group(_)
             | ProductChange::RemoveGroup(_)
             | ProductChange::Proxy(_)

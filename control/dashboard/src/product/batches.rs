@@ -78,6 +78,7 @@ impl Product {
             .options
             .get("slots_at_once")
             .and_then(|count| usize::try_from(count.as_u64()?).ok());
+        // Only a new batch is limited. Slots whose migration has begun continue together.
         let limit = if is_pending(first) { requested.unwrap_or(slots_max) } else { usize::MAX };
         let is_same = |slot: &Slot| {
             route(slot) == route(first)
@@ -98,7 +99,8 @@ pub fn is_promoting(product: &Product, group: u16) -> bool {
     product.group(group).is_some_and(|group| group.promoting.state != PromotingState::Nothing)
 }
 
-/// The replicas of a group that can take over. An old primary that does not follow the new one cannot.
+/// The replicas of a group that are marked as synchronized, or need no synchronization. So an old
+/// primary that does not follow the new one yet is left out.
 pub fn followers(product: &Product, group: u16) -> impl Iterator<Item = &str> {
     let replicas = product.group(group).into_iter().flat_map(|group| group.servers.iter().skip(1));
     let following = replicas
@@ -196,7 +198,7 @@ impl Batch {
                 target_id: self.source,
                 keeps_target: false,
                 has_source_user: false,
-                // All keys have to return.
+                // All keys have to return to the source, so the limit on their size is dropped.
                 options: slot
                     .action
                     .options

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Product, ProductChange, Refusal};
 
-/// See [`DurabilityForm::peers`].
+/// The most proxies that are listed in [`DurabilityForm::peers`].
 const PEERS_MAX: usize = 16;
 
 /// The mode for durable writes of a product, and the in-sync sets of its groups.
@@ -141,6 +141,8 @@ impl Product {
         }
     }
 
+    /// The servers that proxies wait for in a group: its members, and those that join. `None` with
+    /// the mode `off`.
     pub(crate) fn awaited(&self, group: u16) -> Option<AwaitedGroup> {
         if self.durability.mode.is_off() {
             return None;

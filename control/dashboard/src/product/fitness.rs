@@ -167,6 +167,7 @@ pub(crate) fn expiring(
     let left = end.saturating_sub(now);
     let time = match left {
         0 => "has expired".to_owned(),
+        // Less than two days.
         1..172_800 => format!("expires in less than {} h", left / 3600 + 1),
         _ => format!("expires in {} days", left / 86_400),
     };
@@ -245,6 +246,8 @@ fn as_successor(
 ) -> Vec<Flaw> {
     let own = &state.profile;
     let theirs = primary.map(|primary| &primary.state.profile);
+    // The dataset of a replica that is not connected, or that evicts keys, says little. So its own
+    // overhead is added to the dataset of the primary.
     let needed = match primary {
         Some(primary)
             if !state.replicates(primary.addr, primary.state) || state.evicts_as_replica =>
@@ -271,6 +274,7 @@ fn as_successor(
             theirs.memory.limit == 0 || own.memory.limit < theirs.memory.limit
         });
     let mut flaws = Vec::new();
+    // The range begins at 1, because a `maxmemory` of 0 means no limit.
     if (1..needed_at_limit).contains(&own.memory.limit) && is_stricter {
         let wanted = theirs.map_or(0, |theirs| theirs.memory.limit);
         let command = match theirs {
@@ -427,7 +431,8 @@ fn missing_features(Server { addr, state }: Server<'_>, other: Server<'_>) -> Ve
         .software
         .modules()
         .filter(|name| state.software.modules().all(|own| own != *name));
-    // Valkey 9 lists the engine for scripts, which others have without a module.
+    // Valkey 9 lists its engine for scripts as the module `lua`. Other servers have that engine
+    // without a module, so they do not lack it.
     let modules = modules.filter(|name| *name != "lua").map(|name| {
         Flaw::warning(
             ProblemKind::MissingModule,

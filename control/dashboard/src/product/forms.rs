@@ -40,7 +40,7 @@ fn form(product: &Product, slot: &Slot, proxy: &Proxy) -> SlotForm {
     let source = slot.group_id;
     let target = slot.action.target_id;
     let on_primary = |group: u16| SlotForm {
-        locked: is_held(product, group),
+        locked: is_switching_primary(product, group),
         ..served_by(product, slot.id, group)
     };
     match slot.action.state {
@@ -54,7 +54,9 @@ fn form(product: &Product, slot: &Slot, proxy: &Proxy) -> SlotForm {
         ActionState::Prepared | ActionState::Migrating => {
             let is_locked = slot.action.state == ActionState::Prepared;
             let form = SlotForm {
-                locked: is_locked || is_held(product, source) || is_held(product, target),
+                locked: is_locked
+                    || is_switching_primary(product, source)
+                    || is_switching_primary(product, target),
                 forward_method: slot.action.forward_method,
                 ..served_by(product, slot.id, target)
             };
@@ -87,7 +89,7 @@ fn served_by(product: &Product, id: u16, group: u16) -> SlotForm {
 }
 
 /// Whether requests to a group wait, because its primary changes.
-fn is_held(product: &Product, group: u16) -> bool {
+fn is_switching_primary(product: &Product, group: u16) -> bool {
     product.group(group).is_some_and(|group| group.promoting.state == PromotingState::Prepared)
 }
 
@@ -114,6 +116,7 @@ fn replica_groups(product: &Product, group: u16, proxy: &Proxy) -> Vec<Vec<Strin
     for (_, server) in group.servers.iter().enumerate().filter(can_read) {
         let is_near = server.datacenter == proxy.datacenter;
         let is_here = is_near && host(&server.addr) == host(&proxy.admin_addr);
+        // 0: the same machine, 1: the same data center, 2: any other server.
         let place = usize::from(!is_here) + usize::from(!is_near);
         if let Some(servers) = nearest.get_mut(place) {
             servers.push(server.addr.clone());

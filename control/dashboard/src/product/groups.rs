@@ -110,7 +110,8 @@ impl Product {
             return Err(Refusal::new(format!("{addr} already belongs to group {}", other.id)));
         }
         let mut group = self.idle_group(id)?.clone();
-        // Servers name each other without a scheme.
+        // Servers name each other without a scheme, so a replica cannot reach its primary with
+        // another scheme than its own.
         if group
             .servers
             .iter()
@@ -214,7 +215,8 @@ impl Product {
     pub(crate) fn idle_group(&self, id: u16) -> Result<&Group, Refusal> {
         let group = self.existing_group(id)?;
 
-        // INVARIANT F-5.
+        // INVARIANT F-5. A promotion refers to its replica by the place in the group, so the group
+        // must not change until it has ended.
         self.admit(Operation::GroupChange(id)).map(|()| group)
     }
 }

@@ -116,7 +116,7 @@ impl Profile {
             indexes: text(INDEXES_FIELD)
                 .and_then(|json| serde_json::from_str(json).ok())
                 .unwrap_or_default(),
-            // Each Sentinel subscribes to a channel.
+            // Each Sentinel subscribes to a channel, so a server without channels has no Sentinels.
             sentinels: if has_channels(info) { number(SENTINELS_FIELD) } else { Some(0) },
             disk: disk(info),
             syncs_by_file: text(DISKLESS_FIELD) == Some("no"),

@@ -32,7 +32,8 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// How long proxies wait for replies of the old primary. A dead one has not replied for `failover_after`.
+    /// How long proxies wait for replies of the old primary. A dead one has not replied for
+    /// `failover_after`, so a longer wait would gain nothing. `None`: they are not cut off.
     #[must_use]
     pub fn cut_off_after(self) -> Option<Duration> {
         match self {

@@ -50,7 +50,7 @@ pub fn plan_rebalance(product: &Product) -> Result<RebalancePlan, Refusal> {
     if shares.is_empty() {
         return Err(Refusal::new("no group has a server: add one first"));
     }
-    let low = product.slots.len() / shares.len();
+    let share_min = product.slots.len() / shares.len();
     let migrates = |state: ActionState| state != ActionState::Nothing;
     for slot in product.slots.iter().filter(|slot| migrates(slot.action.state)) {
         if let Some(share) = shares.get_mut(&slot.action.target_id) {
@@ -60,13 +60,13 @@ pub fn plan_rebalance(product: &Product) -> Result<RebalancePlan, Refusal> {
     let mut offline = Vec::new();
     for slot in product.slots.iter().filter(|slot| !migrates(slot.action.state)) {
         match shares.get_mut(&slot.group_id) {
-            Some(share) if share.fixed < low => share.fixed += 1,
+            Some(share) if share.fixed < share_min => share.fixed += 1,
             Some(share) => share.movable.push(slot.id),
             None => offline.push(slot.id),
         }
     }
     for _ in &offline {
-        // The lowest id of the smallest groups.
+        // Of several smallest groups, `min_by_key` returns the first, which has the lowest id.
         if let Some(share) = shares.values_mut().min_by_key(|share| share.size()) {
             share.received += 1;
         }

@@ -133,10 +133,13 @@ impl RefusalRecord {
     pub(crate) fn note_count(&mut self, state: &ServerState, primary: Option<&ServerState>) {
         let Some(Self { run_id, count, .. }) = Self::new(state) else { return };
         if self.run_id != run_id {
-            // The last refusals of the old process may not have been seen.
+            // The last refusals of the old process may not have been seen. So the data is also
+            // doubtful if that process had older software, and could have refused commands.
             let is_doubtful = self.may_lack_writes() || self.may_refuse || self.full_sync.is_some();
             self.full_sync = is_doubtful.then_some(FullSync::Due);
-            // Errors in an append-only file count, too.
+            // The count of a new process includes errors from loading its append-only file, which
+            // are no refusals. So it is only compared with 0 if the process has already had a
+            // connection to a primary.
             let has_followed = state.link.as_ref().is_some_and(|link| link.down_for.is_some());
             self.count = if has_followed { 0 } else { count };
             self.failed_commands.clear();
@@ -170,7 +173,8 @@ impl RefusalRecord {
             for (module, count) in &state.module_errors {
                 let earlier = self.failed_commands.get(module);
                 let new = growth(*count, earlier.copied().unwrap_or(0));
-                // A silent primary has had at least the errors that were compared with it.
+                // A silent primary has had at least the errors that were compared with it, so the
+                // earlier count stands in for its own.
                 let of_primary =
                     primary.map_or(earlier, |primary| primary.module_errors.get(module));
                 of_modules = of_modules.saturating_add(new);

@@ -39,7 +39,8 @@ const HARMLESS_COMMANDS: &str = "acl auth client cluster command config dbsize e
     spublish ssubscribe subscribe time ttl type wait";
 const CHILD_FIELDS: [&str; 3] =
     ["rdb_bgsave_in_progress", "aof_rewrite_in_progress", "module_fork_in_progress"];
-/// Old servers report the time since 1970 for a replica that never had a connection.
+/// Old servers report the time since 1970 for a replica that never had a connection. So a time from
+/// this value on, about 30 years, counts as missing.
 const DOWN_SECONDS_MAX: u64 = 1_000_000_000;
 
 /// A place in a replication stream. Offsets are only comparable within one id.
@@ -88,7 +89,8 @@ impl SnapshotFormat {
             (7, ..2) => 10,
             (7, ..4) => COMMON_FORMAT,
             (7, _) | (8, ..5) => 12,
-            // Each later version may have a format of its own.
+            // Each later version may have a format of its own. So it gets a made-up number that is
+            // above all known ones, and grows with the version.
             (major, minor) => major * 100 + minor,
         })
     }
@@ -203,6 +205,8 @@ impl ServerState {
             // Before Redis 4.0, the run id of a primary is its replication id.
             history: id.or_else(|| link.is_none().then(|| run_id.clone())),
             offset: old_offset.or_else(|| number("master_repl_offset")).unwrap_or_default(),
+            // `second_repl_offset` and the first offset of the backlog name the next byte, while
+            // other offsets name the last one. So 1 is subtracted from both.
             branch: branch
                 .map(|(id, next)| Position { id: id.clone(), offset: next.saturating_sub(1) }),
             backlog_from: number("repl_backlog_first_byte_offset")
@@ -294,6 +298,8 @@ fn replicas(info: &ServerInfo) -> Vec<(String, bool)> {
 }
 
 fn possible_writes(info: &ServerInfo) -> Option<u64> {
+    // Without this field, INFO has no statistics, so missing commands would not mean that none has
+    // run.
     info.get("total_commands_processed")?;
     if is_parked_since_start(info) {
         return Some(0);

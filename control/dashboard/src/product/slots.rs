@@ -34,7 +34,7 @@ impl Product {
             let slot = self.idle_slot(*id)?;
             check_no_leftovers(slot, *group)?;
             if *group != 0 {
-                check_serving(self, *group)?;
+                check_has_server(self, *group)?;
             }
             changes.push(ProductChange::Slot(Slot { group_id: *group, ..slot.clone() }));
         }
@@ -55,7 +55,7 @@ impl Product {
                 return Err(Refusal::new(format!("slot {id} is given twice")));
             }
             let slot = self.idle_slot(*id)?;
-            check_serving(self, *target)?;
+            check_has_server(self, *target)?;
             if slot.group_id == *target {
                 return Err(Refusal::new(format!("slot {id} already belongs to group {target}")));
             }
@@ -92,7 +92,7 @@ impl Product {
     /// # Errors
     /// The target has no server.
     pub fn movable_slots(&self, source: u16, target: u16) -> Result<usize, Refusal> {
-        check_serving(self, target)?;
+        check_has_server(self, target)?;
         Ok(if source == target { 0 } else { self.idle_slots(source).count() })
     }
 
@@ -147,7 +147,7 @@ pub fn allow_eviction(product: &Product, slots: impl Iterator<Item = u16>) -> Ve
     open.map(allowed).map(ProductChange::Slot).collect()
 }
 
-fn check_serving(product: &Product, group: u16) -> Result<(), Refusal> {
+fn check_has_server(product: &Product, group: u16) -> Result<(), Refusal> {
     if product.existing_group(group)?.servers.is_empty() {
         return Err(Refusal::new(format!("group {group} has no server: add one first")));
     }

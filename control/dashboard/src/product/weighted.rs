@@ -104,7 +104,8 @@ fn next_step(groups: &BTreeMap<u16, Load>, mean: u64) -> Option<(u16, u16, (u64,
     sources.into_iter().find_map(|(source, group)| {
         let room = (group.weight - mean).min(mean - lightest.weight.min(mean));
         let fitting = group.movable.range(..=(room, u16::MAX)).next_back();
-        // Without a slot that fits, the lightest one may still be better than no migration.
+        // Without a slot that fits, the lightest one may still be better than no migration. The
+        // range begins at the weight 1, because moving a slot without weight changes nothing.
         let lightest_slot = || group.movable.range((1, 0)..).next();
         let slot = fitting.filter(|slot| slot.0 > 0).or_else(lightest_slot);
         let improves = |slot: &&(u64, u16)| lightest.weight + slot.0 < group.weight;
@@ -119,7 +120,8 @@ pub fn spread_weights(product: &Product, totals: &BTreeMap<u16, u64>) -> Vec<u64
     for slot in product.slots() {
         *counts.entry(slot.group_id).or_default() += 1;
     }
-    // A group can have fewer keys than slots.
+    // A group can have fewer keys than slots, and the division would then give 0. So all weights
+    // are scaled up by the same factor.
     let factor = product.slots().len() as u64;
     let weight = |group: &u16| {
         let total = totals.get(group).copied().unwrap_or_default();

@@ -174,8 +174,9 @@ impl Leases {
         self.targeted.borrow().contains(token)
     }
 
-    /// Whether a proxy has to receive an order.
-    pub(crate) fn is_open(&self, token: &str) -> bool {
+    /// Whether a proxy has to receive an order about its lease: it has confirmed none lately, or
+    /// has an old panel.
+    pub(crate) fn needs_order(&self, token: &str) -> bool {
         let is_needed = self.source.is_some() || self.bindings.borrow().contains_key(token);
         let informed = self.informed.borrow().get(token).copied();
         let is_due = informed.is_none_or(|at| at.elapsed() >= ORDER_PERIOD);
@@ -189,13 +190,15 @@ impl Leases {
 
     /// The time after which the lease of a lost proxy has ended.
     pub(crate) fn time_to_end(&self) -> Duration {
-        // The coordinator checks sessions periodically.
+        // The coordinator only checks sessions periodically, so a session can outlast its timeout.
+        // Half a timeout is added for that.
         self.source.as_ref().map_or(Duration::ZERO, |source| source.session * 3 / 2)
     }
 
     /// Allows a lease to a proxy whose slots are current (INVARIANT F-7).
     pub(crate) async fn allow(&self, token: &str) -> Result<(), CoordinatorError> {
-        // ORDER: first, because a write that fails may be executed.
+        // ORDER: the proxy stops counting as revoked first, because a write that fails may still
+        // have been executed, and have allowed the lease.
         self.revoked.borrow_mut().remove(token);
         if let Some(Binding::Extended { has_ended: true, .. }) = self.binding(token) {
             self.bind(token, |old| old.map(|old| old.with_end(false))).await?;
@@ -255,7 +258,8 @@ impl Leases {
         let mut panels = match self.binding(token) {
             Some(Binding::Extended { panels, .. }) => panels,
             Some(Binding::Bound) => Vec::new(),
-            // The lease of a proxy is not revoked before the proxy has confirmed an order.
+            // No panel has to be stored yet, because the lease of a proxy is not revoked before the
+            // proxy has confirmed an order.
             Some(Binding::Leaving) | None => {
                 return Ok(self.panel.borrow().clone().unwrap_or_default());
             }
@@ -288,7 +292,8 @@ impl Leases {
     /// meanwhile.
     pub(crate) async fn store_end(&self, token: &str) -> Result<(), CoordinatorError> {
         let _saving = self.saving.lock().await;
-        // ORDER: a write that fails may be executed, and `allow` must undo it.
+        // ORDER: the binding changes in memory first. A write that fails may still have been
+        // executed, and `allow` only undoes an end that it finds in memory.
         if let Some(binding) = self.bindings.borrow_mut().get_mut(token) {
             *binding = binding.clone().with_end(true);
         }
@@ -326,7 +331,8 @@ impl Leases {
         let deadline = Instant::now() + limit;
         loop {
             let revoked = self.store.revoke_lease(token).await;
-            // INVARIANT F-21.
+            // INVARIANT F-21. The deleted node is not enough, because a grant of the dashboards
+            // keeps the lease alive without the coordinator.
             if matches!(revoked, Ok(()) | Err(CoordinatorError::NoNode { .. }))
                 && (self.is_revoked(token) || self.has_no_grant(token, &self.panels(token)).await)
             {

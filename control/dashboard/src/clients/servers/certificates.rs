@@ -24,7 +24,8 @@ pub(crate) struct Presented {
 }
 
 impl Presented {
-    /// Makes a handshake if one is due. After a failure, the last certificate stays: it may have expired.
+    /// Makes a handshake if one is due. After a failure, the last certificate stays, because its
+    /// expiry may be the cause, and must still be reported.
     pub(crate) async fn updated(self, tls: &TlsClient, addr: &BackendAddr) -> Self {
         let is_valid =
             self.validity.is_some_and(|validity| expiring("", validity, now(), "").is_none());

@@ -15,7 +15,8 @@ const IDLE_SECONDS_MAX: u64 = 3;
 const PATIENCE: Duration = Duration::from_secs(8);
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// The address of a dashboard in a reply to CLIENT LIST. The connection that has asked does not count.
+/// The address of a dashboard in a reply to CLIENT LIST. The connection that has asked does not
+/// count: it is recognized by its last command, `client`.
 #[must_use]
 pub fn dashboard_among(clients: &[u8]) -> Option<String> {
     String::from_utf8_lossy(clients).lines().find_map(|line| {
@@ -33,7 +34,8 @@ impl Servers {
     pub(crate) async fn other_dashboard(&self, addr: &str) -> Result<Option<String>, ClientError> {
         let end = Instant::now() + PATIENCE;
         loop {
-            // The further connections of this dashboard would count, too.
+            // The other kept connections of this dashboard would look like those of another one. So
+            // only the connection that asks stays open.
             self.contact(addr, |contact| contact.idle.truncate(1));
             let list = self.talk(addr, async |client| client.execute(&[b"CLIENT", b"LIST"]).await);
             let list = within(ANSWER_TIMEOUT, list).await?;

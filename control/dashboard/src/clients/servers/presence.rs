@@ -30,6 +30,8 @@ impl Servers {
 impl Presence {
     /// Returns when the connection is closed, or gets no answer.
     pub(crate) async fn ended(mut self) {
+        // No reply is expected, so the read only ends early if the connection is closed. Its
+        // timeout is the normal case, and is followed by a PING.
         while timeout(PING_PERIOD, self.0.read_reply()).await.is_err()
             && within(ANSWER_TIMEOUT, self.0.request(&[b"PING"])).await.is_ok()
         {}

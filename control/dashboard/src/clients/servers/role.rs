@@ -101,6 +101,7 @@ impl Servers {
         }
         if self.limits_writes && role == NewRole::Primary {
             // The new primary must accept writes before its replicas have connected.
+            // `min_replicas.rs` sets the limit again afterwards.
             client.request(&[b"CONFIG", b"SET", b"min-slaves-to-write", b"0"]).await?;
         }
         let [old_name, new_name] = COMMANDS.map(|name| [name, host, port].map(str::as_bytes));

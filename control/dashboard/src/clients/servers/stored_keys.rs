@@ -27,7 +27,8 @@ impl Servers {
         }
         let kind = client.execute(&[b"TYPE", key]).await?;
         let kind = kind.as_str().unwrap_or_default().to_owned();
-        // Servers before Redis 4 do not have this command.
+        // Servers before Redis 4 do not have this command, so an error only leaves the size
+        // unknown.
         let bytes = client.request(&[b"MEMORY", b"USAGE", key]).await?.as_integer();
         let ttl_ms = client.execute(&[b"PTTL", key]).await?.as_integer();
         if kind == "none" || ttl_ms == Some(MISSING_KEY) {

@@ -39,7 +39,10 @@ impl SyncDelay {
 impl Servers {
     /// Checks that the delay of a server can change, and notes that it has to be restored. `None` if the
     /// server has no delay.
-    pub(crate) async fn sync_delay(&self, addr: &str) -> Result<Option<SyncDelay>, ClientError> {
+    pub(crate) async fn prepare_sync_delay(
+        &self,
+        addr: &str,
+    ) -> Result<Option<SyncDelay>, ClientError> {
         within(ANSWER_TIMEOUT, async {
             let changing =
                 self.contact(addr, |contact| Arc::clone(&contact.changing)).lock_owned().await;
@@ -47,6 +50,7 @@ impl Servers {
             self.restore_delay(addr, &mut client).await?;
             let seconds = setting(&mut client, NAME).await?.and_then(|text| text.parse().ok());
             let Some(seconds) = seconds.filter(|seconds| *seconds > 0) else { return Ok(None) };
+            // Setting the current value changes nothing, but proves that CONFIG SET is permitted.
             set(&mut client, seconds).await?;
             self.owed_delays.borrow_mut().insert(addr.to_owned(), seconds);
             Ok(Some(SyncDelay { client, seconds, _changing: changing }))
@@ -79,7 +83,8 @@ impl Servers {
         match reply.as_array() {
             Some([_, value]) if value.as_str() == Some("0") => set(client, seconds).await?,
             Some(_) => {}
-            // A server that refuses CONFIG GET refuses CONFIG REWRITE, too.
+            // A server that refuses CONFIG GET refuses CONFIG REWRITE, too, so the 0 cannot reach
+            // its file. That is no error, but the delay stays owed.
             None => return Ok(()),
         }
         self.owed_delays.borrow_mut().remove(addr);

@@ -47,13 +47,16 @@ impl Servers {
                 let error =
                     format!("{:.200}", reply.as_error()?.split(". ").next()?.trim_end_matches('.'));
                 match error.split(' ').next()? {
-                    // A server checks whether it accepts writes before it checks the type of the key.
+                    // A server checks whether it accepts writes before it checks the type of the
+                    // key. So this error shows that it accepts them.
                     "WRONGTYPE" => None,
                     "ERR" | "NOPERM" => Some(WriteRefusal::Unknown(error)),
                     _ => Some(WriteRefusal::Error(error)),
                 }
             }
             Err(ClientError::Timeout(_)) => {
+                // The write has timed out. If the server has answered a later INFO, only its writes
+                // wait.
                 let last = self.last();
                 let last = last.get(addr)?;
                 (last.state.is_some() && last.observed.seen > asked).then_some(WriteRefusal::Paused)
@@ -74,7 +77,8 @@ pub(crate) fn high_memory_use(info: &ServerInfo) -> Option<u64> {
 fn may_refuse(info: &ServerInfo) -> bool {
     let differs =
         |(name, usual): &(&str, &str)| info.get(*name).is_some_and(|value| value != usual);
-    // Clients that wait for the end of a pause count as blocked.
+    // Clients that wait for the end of a pause count as blocked. So blocked clients may be the only
+    // sign of a pause.
     let usual = [
         ("rdb_last_bgsave_status", "ok"),
         ("aof_last_write_status", "ok"),

@@ -77,7 +77,8 @@ pub(crate) async fn elect(
         let mut changes = Vec::new();
         if let Some(node) = &node {
             let leader = Dashboard::decode(&path, &node.data)?;
-            // This process has ended its earlier term. After an outage, the coordinator keeps that session for some seconds.
+            // A node of this very process is left from its earlier term: after an outage, the
+            // coordinator keeps that session for some seconds. Such a node is replaced at once.
             if !is_same_process(&leader, own) {
                 if node.stat.lifetime == Lifetime::Session || answers(http, &leader).await {
                     return Ok(Elected::Follower(Box::new(leader), watch));
@@ -100,7 +101,7 @@ pub(crate) async fn elect(
                 info!(log, "this dashboard is the leader"; "epoch" => term.number);
                 return Ok(Elected::Leader(term));
             }
-            // Another dashboard was faster.
+            // Another dashboard was faster, so the loop reads its node.
             Err(
                 CoordinatorError::NodeExists { .. }
                 | CoordinatorError::StaleVersion { .. }
@@ -126,7 +127,8 @@ async fn next_term(
     let path = leader.parent().unwrap_or_else(NodePath::root).child("keyway")?;
     let old = coordinator.read(&path).await?;
     let last = old.as_ref().and_then(|node| std::str::from_utf8(&node.data).ok()?.parse().ok());
-    // The number is at least the current time, because a product can be created again while its proxies run.
+    // The number is at least the current time. A product can be created again while its proxies
+    // run, and they refuse updates with a lower number than they have seen.
     let number = unix_time_ms().max(last.unwrap_or(0) + 1);
     let data = number.to_string().into_bytes();
     let (version, change) = match old {

@@ -46,7 +46,8 @@ pub(crate) fn is_notice(path: &NodePath) -> bool {
 
 impl Store {
     pub(super) fn formats_after(&self, changes: &[ProductChange]) -> [u64; 3] {
-        let durable_unless = |is_old| if is_old { 1 } else { DURABLE_FORMAT };
+        // Format 1 is enough while durable writes are off, or the product is open.
+        let durable_unless = |is_unused| if is_unused { 1 } else { DURABLE_FORMAT };
         changes.iter().fold(
             self.formats.get(),
             |[rules, durability, access], change| match change {

@@ -50,7 +50,7 @@ impl Store {
                 });
             }
             let Some(read) = reads.join_next().await else { return Ok(nodes) };
-            // A task only fails if the process ends.
+            // A task only fails if the process ends, so the missing node does no harm.
             let Ok((path, node)) = read else { continue };
             if let Some(node) = node? {
                 self.versions.borrow_mut().insert(path.clone(), node.stat.version);

@@ -54,7 +54,7 @@ impl Relocation {
         let mut product = store.load().await?;
         if let Some((old, former)) = self.former().await?
             && store.load_document(Document::Plan).await?.is_empty()
-            && self.is_missing(&old, &store, &product)?
+            && self.needs_product(&old, &store, &product)?
         {
             product = former;
         }
@@ -82,7 +82,7 @@ impl Relocation {
                 return Ok(());
             }
             let found = new.lead(own, log).await?;
-            if self.is_missing(&old, &new, &found)? {
+            if self.needs_product(&old, &new, &found)? {
                 new.take_over(&old, &found, &product).await?;
             }
             Ok::<_, RelocationError>(())
@@ -108,6 +108,7 @@ impl Relocation {
         ))
     }
 
+    /// The store of the directory with its product, if that has groups and has not moved yet.
     async fn former(&self) -> Result<Option<(Store, Product)>, CoordinatorError> {
         if !matches!(self.place, Place::Coordinator { .. }) || !self.directory.exists() {
             return Ok(None);
@@ -118,7 +119,9 @@ impl Relocation {
         Ok(is_used.then_some((store, product)))
     }
 
-    fn is_missing(
+    /// Whether the new store has no product yet. Fails if it has one that does not continue the
+    /// product of the old store.
+    fn needs_product(
         &self,
         old: &Store,
         new: &Store,
@@ -184,7 +187,8 @@ impl Store {
         }
         let mut changes = found.changes_to(product);
         if product.access() != found.access() {
-            // Otherwise clients could use the incomplete keys of an import or of a load.
+            // `changes_to` does not include the access. Without it, clients could use the
+            // incomplete keys of an import or of a load.
             changes.push(ProductChange::Access(product.access()));
         }
         changes.extend(

@@ -86,7 +86,8 @@ async fn risk_of_keys(
     slots: impl Fn() -> BTreeSet<u16>,
 ) -> Option<String> {
     let addr = control.primary(group)?;
-    // A copy may switch, or its leftovers may be deleted, during the census.
+    // A copy may switch, or its leftovers may be deleted, while the keys are counted. So the slots
+    // are read before and after the count, and both results are accepted.
     let known = slots();
     let Some(census) = census(&addr, &control.context()).await else {
         let has_offline =
@@ -115,7 +116,8 @@ fn has_history_of(server: &ServerInfo, other: &ServerInfo) -> bool {
     else {
         return false;
     };
-    // The second offset is that of the first byte after the earlier history.
+    // `second_repl_offset` is that of the first byte after the earlier history, so it must be
+    // higher by 1.
     let has = |name, end, min| server.get(name) == Some(id) && number(server, end) >= Some(min);
     has("master_replid", "master_repl_offset", offset)
         || has("master_replid2", "second_repl_offset", offset.saturating_add(1))

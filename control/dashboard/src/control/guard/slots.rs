@@ -48,7 +48,8 @@ fn hidden_on(
 ) -> Option<String> {
     let keys = |group: u16, slot: u16| Some(found.get(&group)?.as_ref()?.count([slot]).keys);
     let has_more = |assignment: &Assignment| {
-        // A group that does not answer may have a key.
+        // A group that does not answer may have keys. So the worse case is assumed: this group has
+        // one key, and the new group has none.
         let Assignment { slot, new, .. } = *assignment;
         new != 0 && keys(group, slot).unwrap_or(1) > keys(new, slot).unwrap_or(0)
     };

@@ -82,10 +82,12 @@ impl KeyEvidence {
 /// whether it is empty.
 fn unlikely_gaps(slots: &[(u16, bool)]) -> Vec<u16> {
     let number = |count: usize| f64::from(u16::try_from(count).unwrap_or(u16::MAX));
+    // If keys are spread evenly, each slot is empty with this chance, and a run of n slots with its
+    // nth power.
     let chance =
         number(slots.iter().filter(|(_, is_empty)| *is_empty).count()) / number(slots.len());
-    let rows = slots.split(|(_, is_empty)| !is_empty);
-    rows.filter(|row| chance.powf(number(row.len())) < CHANCE_MIN)
+    let runs = slots.split(|(_, is_empty)| !is_empty);
+    runs.filter(|run| chance.powf(number(run.len())) < CHANCE_MIN)
         .flatten()
         .map(|(slot, _)| *slot)
         .collect()

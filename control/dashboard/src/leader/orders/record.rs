@@ -72,7 +72,8 @@ impl Record {
     ) {
         let mut text = self.action(done.as_ref().ok());
         for risk in risks {
-            // Further sentences are advice.
+            // Only the first sentence describes the risk. Further ones are advice, which the event
+            // omits.
             text += ", confirmed although ";
             text += risk.split(". ").next().unwrap_or(risk);
         }

@@ -67,8 +67,9 @@ pub(super) async fn execute(
 
 async fn cancel(migrations: &Migrations, slots: &[u16]) -> Result<()> {
     let control = &migrations.control;
+    // A dry run, so that invalid slots are refused before a drain is ended.
     control.read(|product| product.withdraw_migrations(slots))?;
-    // A drain would request the migrations again.
+    // A drain would request the migrations again, so it is ended first.
     for group in control.read(|product| migrations.drains_of(product, slots)) {
         migrations.end_drain(group).await?;
     }

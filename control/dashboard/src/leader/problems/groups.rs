@@ -82,7 +82,8 @@ impl GroupFacts<'_> {
             self.addr(),
             self.effect("are not served until it has loaded it")
         );
-        // Each other remedy would undo the restore.
+        // During a restore, the problem loses its usual text and remedies, because each of those
+        // would undo the restore.
         let primary = self
             .primary()
             .map(|problem| if is_restoring { Problem::new(problem.kind, text) } else { problem });

@@ -100,7 +100,8 @@ fn of_peers(product: &Product, last: &BTreeMap<String, LastAnswer>) -> Vec<Probl
     let lacks = |server: Server<'_>, other: Server<'_>| {
         flaws(server, Role::Peer(other, 0), Demands::default())
     };
-    // Most servers are alike, so each is only compared with one of each kind.
+    // Comparing all pairs would be slow, and most servers are alike. So `kinds` collects the
+    // servers that have something which each earlier one lacks, and all are compared with these.
     let mut kinds: Vec<Server<'_>> = Vec::new();
     for (_, server) in &primaries {
         if kinds.iter().all(|kind| !lacks(*kind, *server).is_empty()) {
@@ -136,7 +137,8 @@ pub(crate) fn of_slots(control: &Control, product: &Product) -> Option<Problem> 
     let is_restore =
         |event: &EventReport| event.error.is_none() && event.action.starts_with(RESTORE_TEXT);
     if offline > 0 && control.events.all().iter().any(is_restore) {
-        // The backup may lack the server with their keys, so nothing could warn of a rebalance.
+        // After a restore, no rebalance is offered as the remedy. The backup may lack the server
+        // that has the keys of these slots, so nothing could warn that a rebalance hides them.
         let text = format!(
             "{offline} slots are offline: assign them to a group. If another server has their \
              keys, create a group for it first; if they have none, rebalance"

@@ -119,9 +119,11 @@ impl Watch {
             twin: &|_| None,
             maintained: &BTreeSet::new(),
             is_migrating: false,
-            // Without a leader, proxies soon stop checking the primary.
+            // Without a leader, nobody renews the expected run ids, so proxies soon stop checking
+            // the primary.
             is_guarded: false,
-            // Replicas are parked in either mode.
+            // The mode of durable writes is not read, because replicas are parked with `strict` and
+            // without it.
             is_strict: false,
             policy: &Policy::default(),
             now: now(),

@@ -70,7 +70,8 @@ impl Failover {
 fn has_failover(control: &Control) -> bool {
     control.read(|product| {
         product.groups().any(|group| {
-            group.promoting.state != PromotingState::Nothing && control.losses.is_accepted(group.id)
+            group.promoting.state != PromotingState::Nothing
+                && control.losses.has_pending_record(group.id)
         })
     })
 }

@@ -141,7 +141,8 @@ fn loss(control: &Control, compared: &Comparison, candidate: &Candidate) -> Stri
     }
     let lineage = &compared.lineage;
     let recents = control.servers.recents();
-    // Another process has writes that the offsets do not show.
+    // The remembered offsets are those of the accepted process. Another process has writes that
+    // they do not show, so the loss is then unknown.
     let is_same = matches!(compared.primary, PrimaryState::Serving | PrimaryState::Silent);
     match recents.of(&lineage.primary, &lineage.run_id) {
         Some(last) if is_same && !lineage.has_refused(&candidate.addr) => {

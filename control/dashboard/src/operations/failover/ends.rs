@@ -25,8 +25,9 @@ use crate::clients::observers::ask_for_refusals;
 use crate::control::histories;
 use crate::product::Product;
 
-/// The first attempts to connect, and the first rounds of questions, follow each other quickly. A process closes its sockets one
-/// by one.
+/// The first attempts to connect, and the first rounds of questions, follow each other quickly. An
+/// ending process closes its sockets one by one, so its port may accept connections for another
+/// moment.
 const QUICK_TRIES: u32 = 5;
 const QUICK_PAUSE: Duration = Duration::from_millis(20);
 const CALM_PAUSE: Duration = Duration::from_millis(500);
@@ -117,6 +118,7 @@ impl Failover {
                     tasks.spawn_local(Rc::clone(&self).watch_process(addr.clone()))
                 });
             }
+            // Removes the tasks that have ended, so that the set does not grow.
             while tasks.try_join_next().is_some() {}
             changed.await;
             sleep(QUICK_PAUSE).await;
@@ -132,11 +134,14 @@ impl Failover {
             let is_refusing = opened.as_ref().is_err_and(net::ClientError::is_connection_refused);
             self.ends.set_refusing(&addr, is_refusing);
             if let Ok(presence) = opened {
-                // The server may have restarted at once, and the next answer would take up to a second.
+                // The server may have restarted at once. It is asked now, because the next regular
+                // question would only show that up to a second later.
                 if tries > 0 {
                     let _ = servers.info(&addr).await;
                 }
                 presence.ended().await;
+                // Only a connection that has lasted resets the count. So a server that closes each
+                // one at once is not asked at the quick rate forever.
                 tries = if begun.elapsed() >= CALM_PAUSE { 0 } else { tries };
             }
             tries = tries.saturating_add(1);

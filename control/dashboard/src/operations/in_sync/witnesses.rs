@@ -1,4 +1,5 @@
-//! What the proxies have seen of the servers. Proxies may reach other servers than the leader does.
+//! What the proxies have seen of the servers. Proxies may reach other servers than the leader does,
+//! so they serve as its *witnesses*.
 //!
 //! Proxies before 0.4.0 report nothing, and do not count.
 

@@ -132,7 +132,8 @@ impl Backups {
         let control = &self.control;
         let layout = self.layout(id)?;
 
-        // The snapshots have begun, so a later restart fails the backup.
+        // The snapshots have begun before this order. So it is enough to check the current
+        // processes: a primary that has restarted since then fails the backup anyway.
         let context = CheckedLayout::of(control).await?.primaries.context();
         let positions = transfer::positions(&layout.groups, &context).await?;
         check_layout(control, &self.layout(id)?)?;
@@ -140,7 +141,8 @@ impl Backups {
         let (positions, time_ms) =
             control.holding_all(async { (positions.await, now_ms()) }).await?;
         let held_ms = begun.elapsed().as_millis().try_into().unwrap_or(u64::MAX);
-        // A newer leader would have released the slots.
+        // A newer leader would have released the slots. So the positions only show one moment if
+        // this term has lasted until now.
         control.confirm_term().await?;
         check_layout(control, &layout)?;
         Ok(OrderResult::Moment(KeyMoment { time_ms, held_ms, positions: positions? }))

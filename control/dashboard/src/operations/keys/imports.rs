@@ -211,7 +211,8 @@ impl Imports {
         self.frozen_report.borrow().upgrade().map_or_else(|| self.report(), Rc::unwrap_or_clone)
     }
 
-    /// Operators see the current report until the result is dropped.
+    /// Operators see the current report until the result is dropped. `frozen_report` is a weak
+    /// reference to that result, so dropping it ends the freeze.
     fn freeze_report(&self) -> Rc<Option<ImportReport>> {
         let report = Rc::new(self.report());
         self.frozen_report.replace(Rc::downgrade(&report));
@@ -313,7 +314,8 @@ impl Imports {
         };
         let given = record.parsed(control)?;
         control.check_current()?;
-        // Without sources, a leader has ended while an import began or was cancelled.
+        // An import without sources is left when a leader has ended while the import began or was
+        // cancelled. It cannot be retried, so it is started anew below.
         if let Some(report) = self.report().filter(|report| !report.given.is_empty()) {
             return self.retry(record, &report, consent).await;
         }
@@ -355,6 +357,7 @@ impl Imports {
         self.owner.set(KeyOwner::Import);
         self.report.replace(ImportReport { sources: feeds, warnings, ..ImportReport::default() });
         self.store(record).await?;
+        // The empty change wakes `run`, which begins the first attempt.
         self.wishes.send_modify(|_| {});
         Ok(OrderResult::Done)
     }
@@ -432,7 +435,8 @@ impl Imports {
         let control = &self.control;
         if self.request(Task::Finish { is_forced: true }).is_ok() {
             let mut wishes = self.wishes.subscribe();
-            // The product is opened in any case.
+            // The result of the wait is ignored: if the attempt has not opened the product in time,
+            // the code below does.
             let _ = timeout(FORCE_TIME, wishes.wait_for(|wishes| wishes.task.is_none())).await;
             if control.read(|product| product.access().is_open()) {
                 return Ok(OrderResult::Text(
@@ -459,6 +463,8 @@ impl Imports {
                 ))
             }
         };
+        // The check runs twice: first so that a refused order does not stop the attempt, and again
+        // because the attempt may have gone on until it has stopped.
         lack()?;
         let _turn = self.stop().await;
         let lack = lack()?;
@@ -479,7 +485,8 @@ impl Imports {
         let checked = CheckedLayout::of(control).await?;
         let context = checked.primaries.context();
         let mut targets = checked.connect().await.map_err(of_server)?;
-        // INVARIANT D-14.
+        // INVARIANT D-14. Keys are only deleted while the stored access is closed. The connections
+        // were opened before this write, so a later leader finds and closes them.
         close(control, &checked.layout).await?;
         self.store(ImportRecord::default()).await?;
         targets.clear(&context).await.map_err(of_server)?;
@@ -489,7 +496,8 @@ impl Imports {
     /// Opens the product for clients. Also removes the passwords of the sources from the store.
     async fn open(&self, checked: &CheckedLayout<'_>, is_finished: bool) -> Result<()> {
         let control = &self.control;
-        // INVARIANT D-14, D-16.
+        // INVARIANT D-14, D-16. Connecting closes the connections of earlier attempts, and the
+        // marks are removed, both before clients may write.
         let mut targets = checked.connect().await.map_err(of_server)?;
         control.confirm_term().await?;
         let replicas = |group| control.awaited_replicas(group, Side::Target);
@@ -527,5 +535,6 @@ async fn set_access(control: &Control, access: ClientAccess) -> Result<()> {
 async fn close(control: &Control, layout: &KeyLayout) -> Result<()> {
     set_access(control, ClientAccess::Loading).await?;
     check_layout(control, layout)?;
+    // A hold only begins when the requests in flight have ended, so an empty one waits for them.
     control.holding_all(async {}).await
 }

@@ -75,6 +75,7 @@ impl Usage {
                 Tally::new(*id, ids.len()).into(),
             )
         };
+        // The time identifies the measurement, so it must be later than that of the last one.
         let started_ms = (now() * 1000).max(last.map_or(0, |last| last.started_ms + 1));
         let measurement = Rc::new(Measurement {
             started_ms,

@@ -21,7 +21,8 @@ pub(super) async fn prepare(
     fit.map_err(|refusal| TransferError::Unfit { text: refusal.to_string() })?;
     let transfer::Prepared { forward_method, keeps_target } =
         with_target(control, batch, transfer).prepare().await?;
-    // Other sources are not replaced during a migration.
+    // Without `keeps_target`, the source is not replaced during the migration. So the target needs
+    // no user by which it could refuse a replaced source (D-7).
     let has_source_user =
         keeps_target && source_users::create(control, (batch.source, batch.target)).await?;
     Ok(BatchMethod { forward_method, keeps_target, has_source_user })

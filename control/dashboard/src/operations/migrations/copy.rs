@@ -53,7 +53,8 @@ impl Migrations {
         }
         self.prepare_part(&first).await?;
         let mut parts = vec![first];
-        // A target that fails must not stop the others again.
+        // After a failed copy, the first target is copied alone, so that a target that fails does
+        // not stop the others again.
         if !running.has_failed_copy.get() {
             self.add_parts(batches, &mut parts).await;
         }
@@ -71,7 +72,7 @@ impl Migrations {
         running.report_evictions().await;
         running.has_failed_copy.set(true);
         parts.truncate(1);
-        // Each attempt needs a snapshot.
+        // Each attempt makes the source write a snapshot, so the delay between attempts grows.
         let delay = running.copy_delays.borrow_mut().next_delay();
         tokio::select! {
             biased;
@@ -95,7 +96,8 @@ impl Migrations {
     async fn prepare_part(&self, part: &CopyPart<'_>) -> Result<()> {
         let control = &self.control;
         let CopyPart { batch, running, transfer, .. } = part;
-        // The mark of this switch would also apply to an unfinished copy in the other direction, and could keep its keys.
+        // The mark of this switch would also apply to an unfinished copy in the other direction,
+        // and could keep its keys. So the leftovers of that copy are deleted first.
         if control.read(|product| leftovers_in(product, batch.source).contains_key(&batch.target)) {
             let _ = self.delete_leftovers(batch.source, Some(batch.target)).await;
         }
@@ -172,7 +174,8 @@ impl Migrations {
                     }
                     ended => ended.map(|_| false),
                 };
-            // After a failed write, it is not known which group has the slots. The next leader finds out.
+            // After a failed write, the leader has resigned, and it is not known which group has
+            // the slots. So they stay locked until the next leader has read the store.
             if !control.has_resigned() {
                 control.release(&slots).await;
             }
@@ -228,6 +231,8 @@ impl Migrations {
             }
         }
         for (index, CopyPart { batch, .. }) in parts.iter().enumerate() {
+            // Without a switch, each target has leftovers. After one, only the common source has,
+            // so they are deleted once.
             let _ = if !has_switched {
                 self.delete_leftovers(batch.target, Some(batch.source)).await
             } else if index == 0 {

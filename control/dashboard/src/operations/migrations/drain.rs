@@ -68,7 +68,8 @@ impl Migrations {
             requests::check(control, &control.read(planned)?, allow, &Default::default(), consent)
                 .await?;
         let risk = copies::risk_of_drain(control, group).await;
-        // A confirmation does not extend to keys that appear later.
+        // The drain only counts as confirmed if there is a risk now. Otherwise the consent would
+        // extend to keys that appear later, which the operator has not seen.
         let is_confirmed = risk.is_some();
         guard::check(consent, risk)?;
         // Another drain may have begun during the checks.
@@ -143,7 +144,8 @@ impl Migrations {
         if !control.read(|product| self.is_drained(product, group)) {
             return Ok(());
         }
-        // The deletion of leftovers checks that the new owners have the keys.
+        // Only the deletion of leftovers checks that the new owners have the keys. So the group is
+        // not removed while it still has such keys, even with a confirmation.
         if control.read(|product| groups_with_leftovers(product).contains(&group))
             && copies::risk_of_group(control, group).await.is_some()
         {

@@ -40,7 +40,7 @@ impl Migrations {
         if control.settings.failover.mode != FailoverMode::On || blocking.is_searched() {
             return;
         }
-        // The next step reports a source that fails.
+        // The error is only logged, because the next step of the batch reports a source that fails.
         if let Err(error) = transfer.find_blocking_keys().await {
             debug!(control.log, "cannot search for big keys"; "error" => %error);
         }
@@ -63,6 +63,8 @@ impl Migrations {
         let mut refusing: [Option<BackendAddr>; 2] = [None, None];
         loop {
             let blocking = &running.notes.blocking;
+            // Until this leader has searched the source itself, the size that an earlier leader has
+            // stored applies.
             let earlier = if blocking.is_searched() { 0 } else { self.largest_key(running) };
             let bytes = if running.has_begun() { blocking.largest().max(earlier) } else { 0 };
             for (group, refusing) in [low, high].into_iter().zip(&mut refusing) {

@@ -46,7 +46,8 @@ impl KeptKeys {
     fn as_leftovers(&self, product: &Product) -> Result<Vec<ProductChange>, Refusal> {
         let change = |id: &u16| {
             let slot = product.slot(*id)?;
-            // INVARIANT D-11.
+            // INVARIANT D-11. Leftovers are deleted, so the group must not serve the slot, nor be
+            // about to get it. For an offline slot, these may be the only keys.
             if [0, self.group].contains(&slot.group_id) || slot.action.state != ActionState::Nothing
             {
                 return Err(Refusal::new(format!(

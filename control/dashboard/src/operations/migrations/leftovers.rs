@@ -86,7 +86,7 @@ impl Migrations {
     }
 
     /// Reports leftovers that become stray keys.
-    async fn keep(&self, kept: KeptKeys, has_switched: bool) -> Result<()> {
+    async fn keep_as_stray(&self, kept: KeptKeys, has_switched: bool) -> Result<()> {
         let KeptKeys { group, slots, reason } = &kept;
         let text = format!(
             "keep the keys of slots {} in group {group} as stray keys: {reason}",
@@ -100,7 +100,8 @@ impl Migrations {
             "reason" => reason
         );
         self.control.report(text).await;
-        // An unfinished copy stops its migration, which is a problem already.
+        // Without a switch, these are the keys of an unfinished copy. They stop its migration,
+        // which is shown as a problem already, so they are not listed a second time.
         if has_switched {
             if let Some(drain) = self.drains.borrow_mut().get_mut(group) {
                 drain.is_confirmed = false;
@@ -115,6 +116,10 @@ impl Migrations {
     /// Deletes the leftovers in a group that the caller has marked as busy. With `only`, deletes just the
     /// leftovers of the slots that this other group serves.
     pub(super) async fn delete_leftovers(&self, group: u16, only: Option<u16>) -> Result<()> {
+        debug_assert!(
+            group == 0 || self.busy_groups().contains(&group),
+            "no batch may begin in a group while its leftovers are deleted (D-4)"
+        );
         let mut result = Ok(());
         let mut owners = self.control.read(|product| leftovers_in(product, group));
         owners.retain(|owner, _| only.is_none_or(|only| only == *owner));
@@ -155,6 +160,8 @@ impl Migrations {
             let transfer = primaries.transfer(&batch, MoveOptions::default(), observer);
             let transfer = transfer.ok_or_else(|| of_server("the slots are offline"))?;
             let mut leftovers = Leftovers::connect(transfer).await?;
+            // ORDER: the term is confirmed after connecting. So a later leader finds these
+            // connections and closes them, before it gives the slots to this group again.
             control.confirm_term().await?;
             let is_same = || {
                 control.read(|product| {
@@ -168,8 +175,11 @@ impl Migrations {
             let switch = self.switches.borrow().get(&(group, owner)).cloned();
             match leftovers.reason_to_keep(&run_ids, switch.as_ref()).await? {
                 Some(reason) => {
-                    self.keep(KeptKeys { group, slots: slots.to_vec(), reason }, switch.is_some())
-                        .await?;
+                    self.keep_as_stray(
+                        KeptKeys { group, slots: slots.to_vec(), reason },
+                        switch.is_some(),
+                    )
+                    .await?;
                 }
                 None => leftovers.delete(&slot_set(slots)).await?,
             }
@@ -178,7 +188,8 @@ impl Migrations {
             // be reported as keys without slots.
             primaries.confirm().await?;
         }
-        // A replica that is being promoted may have stopped following before the deletion.
+        // A replica that is being promoted may have stopped following before the deletion, and then
+        // still has the keys. So the leftovers stay listed unless the primaries are settled.
         control
             .change(|product| primaries.check_settled().map(|()| cleaned(product, group, slots)))
             .await?;

@@ -49,6 +49,8 @@ impl Migrations {
     ) -> Result<()> {
         let control = &self.control;
         options.check(KEY_SPACE).map_err(Refusal::new)?;
+        // A dry run that finds out whether all slots already migrate with a limit. The 0 is not
+        // stored.
         if control.read(|product| with_key_limit(product, slots, 0)).is_some() {
             control
                 .change(|product| {
@@ -66,6 +68,7 @@ impl Migrations {
         self.check_targets(slots)?;
         let allow = requests::check(control, slots, allow, options, consent).await?;
         let mut stored = options.changed();
+        // The accepted risks are not stored as options, but as fields of the action.
         stored.retain(|name, _| !name.starts_with("allow_"));
         let requested = |product: &Product| {
             self.check_targets(slots)?;

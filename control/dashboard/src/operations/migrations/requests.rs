@@ -58,7 +58,8 @@ pub(crate) async fn check(
 ) -> Result<Allowed> {
     let product = control.read(Product::clone);
     product.request_migrations(slots)?;
-    // No key moves for an offline slot: it is assigned.
+    // No key moves for an offline slot: it is only assigned. So it has the risk of an assignment,
+    // which may hide keys.
     let is_offline =
         |(slot, _): &(u16, u16)| product.slot(*slot).is_ok_and(|slot| slot.group_id == 0);
     let offline: Vec<_> = slots.iter().copied().filter(is_offline).collect();
@@ -114,7 +115,8 @@ async fn risk_of_other_clients(
     mut reports: Vec<ReadinessReport>,
 ) -> Option<String> {
     let proxies = control.all_proxies();
-    // A proxy without a report may have connections with its name, or without any.
+    // A proxy without a report may have connections with its name, or without any. So each missing
+    // report is replaced by one without a name, and each proxy gets one with its name.
     reports.resize_with(proxies.len().max(reports.len()), ReadinessReport::default);
     reports.extend(proxies.iter().map(|proxy| ReadinessReport {
         connection_name: connection_name(&proxy.admin_addr, &proxy.token),

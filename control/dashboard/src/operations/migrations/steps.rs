@@ -50,7 +50,8 @@ impl Migrations {
             ActionState::Pending => self.start(batch, running).await,
             ActionState::Preparing => {
                 self.check_servers(&[batch.source, batch.target]).await?;
-                // INVARIANT D-3.
+                // INVARIANT D-3. `lock` only stores `Prepared` after all proxies have locked the
+                // slots, so none serves a slot from the source while another one uses the target.
                 let (new, old) = control.read(|product| {
                     let new = batch.with_state(product, ActionState::Prepared);
                     (new, batch.with_state(product, ActionState::Preparing))
@@ -59,7 +60,9 @@ impl Migrations {
                 Ok(next(ActionState::Prepared))
             }
             ActionState::Prepared => {
-                // While the slots are locked, the old source of a cancelled migration executes its last commands.
+                // After a cancellation, the target is the old source, and may not have executed all
+                // commands that move keys away. The fence waits for them while the slots are still
+                // locked.
                 let context = control.context_between(batch.source, batch.target);
                 if batch.source != 0
                     && let Some(target) = control.primary_addr(batch.target)
@@ -75,10 +78,11 @@ impl Migrations {
             }
             ActionState::Migrating => {
                 self.check_servers(&[batch.source, batch.target]).await?;
-                // After a crash, some proxies may still have locked the slots.
+                // After a crash, some proxies may still have locked the slots, so all get the
+                // current state again.
                 control.fill(&batch.slots).await?;
                 match batch.source {
-                    0 => note_arrival(control, batch, running).await,
+                    0 => store_finished(control, batch, running).await,
                     _ => self.move_keys(batch, running).await,
                 }
             }
@@ -97,7 +101,8 @@ impl Migrations {
         }
         let primaries = control.check_primaries([batch.source, batch.target]).await?;
         let transfer = self.transfer(&primaries, batch, running);
-        // INVARIANT D-11.
+        // INVARIANT D-11. The leftovers of an earlier copy are deleted first. Once the target has
+        // live keys of these slots, their deletion would remove those, too.
         self.delete_leftovers(batch.target, Some(batch.source)).await?;
         if transfer
             .as_ref()
@@ -129,7 +134,8 @@ impl Migrations {
         let control = &self.control;
         self.check_servers(&[batch.target]).await?;
         control.fill(&batch.slots).await?;
-        // ORDER: after the next change, no other leader would know of the user.
+        // ORDER: the user is deleted first. The next change removes the action that records it, so
+        // no other leader would know of the user afterwards.
         if let Some(ends) = control.read(|product| batch_with_source_user(product, batch.target)) {
             self.user_deletions.delete(control, ends).await;
         }
@@ -162,8 +168,14 @@ impl Migrations {
     /// Lets the source serve locked slots again, because the target does not answer. No proxy has used the
     /// target yet.
     async fn give_back(&self, batch: &Batch, error: DashboardError) -> Result<Batch> {
+        debug_assert_eq!(
+            batch.state,
+            ActionState::Prepared,
+            "the source may only serve again while no proxy has used the target (D-3)"
+        );
         let control = &self.control;
-        // After a cancelled migration, both servers have keys.
+        // Without `keeps_target`, as after a cancelled migration, both servers may have keys. The
+        // source alone could not serve the slots then.
         if !control.read(|product| batch.keeps_target(product)) {
             return Err(error);
         }
@@ -184,7 +196,8 @@ impl Migrations {
             || running.waits_for_promotion() || groups.map(|group| control.primary(group)) != addrs;
         running.progress.borrow_mut().keys_total = estimate_keys(control, batch).await;
         loop {
-            // Also during a pause: a target loses the user when it restarts.
+            // The user is admitted in each round, also during a pause, because a target loses it
+            // when it restarts.
             let admitted = source_users::admit(control, batch.target).await;
             let is_cancelled = running.is_cancelled.get();
             if must_restart() {
@@ -214,11 +227,12 @@ impl Migrations {
             let left = tokio::select! {
                 biased;
                 left = self.move_and_check(&transfer, running) => left,
-                // A server that hangs would delay the batch until its request times out.
+                // A replaced primary ends the transfer at once. Otherwise a server that hangs would
+                // delay the batch until its request times out.
                 () = primaries.replaced() => continue,
             };
             match left {
-                Ok(Remaining::OnlySkipped(slots)) => return Err(large_keys(&slots)),
+                Ok(Remaining::OnlySkipped(slots)) => return Err(large_keys_error(&slots)),
                 Ok(Remaining::Nothing) if !must_restart() => primaries.confirm().await?,
                 Ok(_) => continue,
                 Err(error) => {
@@ -233,9 +247,11 @@ impl Migrations {
                     .map(Some);
                 }
             }
-            // The replica of the source may have keys that its old primary has sent.
+            // If the source gets another primary, that one may still have keys which the old one
+            // has sent. So the batch only finishes without a promotion, and is searched again
+            // otherwise.
             if !running.is_cancelled.get() && !must_restart() {
-                return note_arrival(control, batch, running).await;
+                return store_finished(control, batch, running).await;
             }
         }
     }
@@ -267,7 +283,8 @@ impl Migrations {
             Transferred::Interrupted => Remaining::Interrupted,
             Transferred::Finished => transfer.check_source().await?,
         };
-        // INVARIANT D-8.
+        // INVARIANT D-8. A replica of the source that still had the keys would bring them back in a
+        // failover, so the batch waits until it has deleted them.
         if left == Remaining::Nothing && !transfer.confirm_deletions().await? {
             return Ok(Remaining::Interrupted);
         }
@@ -289,11 +306,16 @@ fn with_admission(
 }
 
 /// Stores that the source of a batch has no more keys.
-async fn note_arrival(
+async fn store_finished(
     control: &Control,
     batch: &Batch,
     running: &Running,
 ) -> Result<Option<Batch>> {
+    debug_assert_eq!(
+        batch.state,
+        ActionState::Migrating,
+        "only a batch whose keys were moved may make the proxies forget its source"
+    );
     running.is_final.set(true);
     control.change(|product| Ok(batch.with_state(product, ActionState::Finished))).await?;
     Ok(Some(Batch { state: ActionState::Finished, ..batch.clone() }))
@@ -308,6 +330,6 @@ async fn update_proxies(control: &Control, batch: &Batch) {
     }
 }
 
-fn large_keys(slots: &admin_api::SlotSet) -> DashboardError {
+fn large_keys_error(slots: &admin_api::SlotSet) -> DashboardError {
     of_server(format!("slots {slots} still have large keys: {LARGE_KEYS_ADVICE}"))
 }

@@ -54,6 +54,10 @@ pub(super) async fn after_failure(
 
 /// Swaps source and target. All proxies lock the slots again (INVARIANT D-3).
 pub(super) async fn turn(control: &Control, batch: &Batch, running: &Running) -> Result<Batch> {
+    debug_assert!(
+        batch.state == ActionState::Migrating && batch.source != 0,
+        "keys can only return to a source from which they are migrating"
+    );
     let (new, old) = control.read(|product| {
         (batch.reversed(product), batch.with_state(product, ActionState::Migrating))
     });

@@ -45,7 +45,8 @@ struct Sample {
 struct SampleBasis {
     /// The primary with most keys.
     primary: String,
-    /// The binary logarithm of the number of its keys.
+    /// The binary logarithm of the number of its keys. So a sample is only outdated when that
+    /// number passes a power of two.
     magnitude: u32,
     rules: Vec<PlacementRule>,
 }

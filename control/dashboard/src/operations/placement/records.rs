@@ -1,7 +1,9 @@
-//! Keeps the records of the proxies with the rules, so that they outlast a proxy without a disk (INVARIANT J-4).
+//! Keeps the records of the proxies with the rules, so that they outlast a proxy without a disk
+//! (INVARIANT J-4). *Records* say which keys clients use together. A *vouch* is an operator's
+//! decision that proxies need not refuse a script.
 //!
-//! Bounds: one proxy is asked in each [`ASK_PERIOD`]. The document has at most [`BYTES_MAX`], and is only written for new
-//! records, at most once in a [`WRITE_PAUSE`].
+//! Bounds: one proxy is asked in each [`ASK_PERIOD`]. The document has at most [`BYTES_MAX`], and
+//! is only written for new records, at most once in a [`WRITE_PAUSE`].
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -109,6 +111,8 @@ impl Records {
         if live.vouches != vouches {
             control.proxies.send_vouches(proxy, &vouches).await;
         }
+        // Without a size limit, this only removes the links that just a hand-written rule can
+        // separate.
         live.shrink(|_| true);
         if !live.has_records() {
             return None;
@@ -119,7 +123,8 @@ impl Records {
         let mut all = live.completed_by(known.as_ref()?);
         self.vouches.borrow_mut().merge(&all.vouches);
         all.shrink(|usage| serde_json::to_vec(usage).is_ok_and(|data| data.len() <= BYTES_MAX));
-        // The write may fail, so the next turn reads the store.
+        // Returns here if nothing is new. Otherwise `known` is cleared, because the write may fail,
+        // so that the next turn reads the store.
         known.take_if(|old| old.fingerprint() != all.fingerprint())?;
         control.save_document(Document::KeyUsage, &all).await;
         Some(())

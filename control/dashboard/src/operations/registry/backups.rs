@@ -112,7 +112,8 @@ impl Backup {
             let mut group = group.clone();
             for server in &mut group.servers {
                 product.apply(&[product.add_server(group.id, &server.addr, &server.datacenter)?]);
-                // The server may have other data by now, which an old request must not replace.
+                // The server may have other data by now, which an old request for a synchronization
+                // must not replace. So the request counts as failed.
                 if matches!(server.action.state, SyncState::Pending | SyncState::Syncing) {
                     server.action.state = SyncState::SyncedFailed;
                 }
@@ -125,12 +126,15 @@ impl Backup {
     fn add_slots(&self, product: &mut Product) -> Result<(), Refusal> {
         for slot in &self.slots {
             let target = slot.action.target_id;
+            // Only a check that the slot exists and both groups have servers. The changes are not
+            // applied.
             product.assign(&[(slot.id, slot.group_id), (slot.id, target)])?;
             let is_idle = slot.action.state == ActionState::Nothing;
             if is_idle != (target == 0) || (!is_idle && target == slot.group_id) {
                 return Err(Refusal::new(format!("slot {} has an invalid migration", slot.id)));
             }
-            // The slot may have moved to one of these groups since the backup.
+            // Leftovers are deleted, but the slot may have moved to one of their groups since the
+            // backup. So they are forgotten, and so is a request to delete stray keys.
             let leftovers = std::collections::BTreeSet::new();
             let mut action = slot.action.clone();
             action.options.remove("stray");

@@ -93,7 +93,8 @@ pub(super) async fn sign_off(registry: &ProxyRegistry, addr: &str) -> Result<()>
     if proxies.is_empty() {
         return Ok(());
     }
-    // INVARIANT G-3: the request may be late, and a new process may have the address.
+    // INVARIANT G-3: the request may be late, and a new process may have the address. So the proxy
+    // itself has to confirm its end.
     let answers = control.answering(proxies, PERIOD).await;
     match answers.iter().find(|(_, stats)| has_ended(stats)) {
         Some((proxy, stats)) => remove(registry, proxy, stats).await,
@@ -121,7 +122,8 @@ pub(super) async fn remove(registry: &ProxyRegistry, proxy: &Proxy, stats: &Stat
         stats.registration.as_ref().is_some_and(|registration| registration.has_dashboard_argument);
     if !registers_itself && !stats.draining {
         update(registry, |departed| {
-            // An operator may have removed the proxy.
+            // An operator may have removed the proxy meanwhile. Then it must not be added again
+            // when it returns.
             if control.read(|product| product.proxy(token).is_some()) {
                 departed.retain(|other| other.admin_addr != proxy.admin_addr);
                 departed.push(proxy.clone());
@@ -149,7 +151,9 @@ pub(super) async fn remove_former(
     if names.is_empty() {
         return Ok(());
     }
-    // A copy of a directory has another product, but with a coordinator it may belong to a process that still runs.
+    // The lock of the store proves that the former process of this dashboard's own proxy has ended.
+    // Any other one needs a lease that can be revoked: its name may come from a copied state
+    // directory, and belong to a process that still runs.
     let has_lock =
         control.store.is_exclusive && proxy.admin_addr == control.settings.model.own_proxy;
     let is_former = |other: &Proxy| {
@@ -163,7 +167,8 @@ pub(super) async fn remove_former(
         if !control.answering(vec![former.clone()], PERIOD).await.is_empty() {
             continue;
         }
-        // INVARIANT F-7, G-3.
+        // INVARIANT F-7, G-3. The lease is only revoked while no update of the proxy runs, which
+        // could allow it again.
         let Ok(_filling) = control.filling(token).try_lock_owned() else { continue };
         let removal = |product: &Product| {
             let is_same = product.proxy(token)?.start_time == former.start_time;

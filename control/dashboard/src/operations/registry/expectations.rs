@@ -40,18 +40,20 @@ pub(crate) async fn run(control: Rc<Control>, failover: Rc<Failover>) {
     loop {
         let changed = control.changed.notified();
         let expected = expected_primaries(&control);
-        let mut is_time = Instant::now() >= renewal;
+        let mut is_renewal_due = Instant::now() >= renewal;
         if Instant::now() >= check {
             check = Instant::now() + SUCCESSOR_PERIOD;
             let holds = !expected.is_empty() && !control.settings.failover.hold.is_zero();
             let replaceable =
                 if holds { failover.replaceable_primaries() } else { BTreeSet::new() };
-            is_time |= control.replaceable.replace(replaceable) != *control.replaceable.borrow();
+            // `replace` returns the old set, so a changed set makes the renewal due at once.
+            is_renewal_due |=
+                control.replaceable.replace(replaceable) != *control.replaceable.borrow();
         }
-        if is_time {
+        if is_renewal_due {
             renewal = Instant::now() + RENEWAL_PERIOD;
         }
-        if control.may_act() && (expected != sent || (is_time && !expected.is_empty())) {
+        if control.may_act() && (expected != sent || (is_renewal_due && !expected.is_empty())) {
             let form = Rc::new(form(&control, expected.clone()));
             let proxies = control.all_proxies();
             for proxy in proxies {

@@ -87,7 +87,7 @@ pub(super) async fn add_proxy(
     if consent == Consent::Given && !control.store.generations().includes(generation) {
         control.accept(generation).await?;
     }
-    control.meet(&proxy, &stats).await?;
+    control.check_generation(&proxy, &stats).await?;
     check_features(control, &proxy, &stats).await?;
     let brought = brought_table(control, &proxy, &stats, consent).await;
     if let Err(DashboardError::Unconfirmed(risk)) = &brought {
@@ -136,7 +136,7 @@ pub(super) async fn add_proxy(
         control.report(action).await;
         control.fill(&all_slots()).await?;
     }
-    // The proxy's machine may also have a new dashboard.
+    // The proxy's machine may also have a new dashboard, so the panel is read again.
     control.leases.read_panel().await;
     Ok(())
 }
@@ -164,7 +164,8 @@ async fn brought_table(
 ) -> Result<Option<ProxyTable>> {
     let (is_known, has_slots) = control
         .read(|product| (product.proxy(&proxy.token).is_some(), product.has_assigned_slots()));
-    // Earlier versions do not report where their slots come from.
+    // Earlier versions do not report where their slots come from, so the slots of any online proxy
+    // count as its own.
     let is_own = stats.online
         || stats.registration.as_ref().is_some_and(|registration| registration.has_own_slots);
     if is_known || generation_of(stats) != Generation::default() || (has_slots && !is_own) {
@@ -192,7 +193,8 @@ async fn brought_table(
             let risk = format!("the proxy {addr} has other slots than the product, so {loss}");
             guard::require(consent, risk)?;
         }
-        // The proxy may have missed the end of a change.
+        // The proxy may have missed the end of a change of the rules, so its `wait_ms` does not
+        // show that keys are still moving, and is ignored.
         let own = routing::placement::RuleSet { wait_ms: None, ..table.placement.clone() };
         let risk = control.read(|product| placement::risk_of_rules(&own, product.placement()));
         guard::check(consent, risk.map(|risk| format!("on the proxy {addr}, {risk}")))?;

@@ -32,7 +32,8 @@ async fn end_lost_lease(control: &Control, proxy: &Proxy) {
     let token = &proxy.token;
     let is_lost = leases.is_revoked(token)
         || (leases.has_old_panel(token) && control.proxies.stats(proxy).await.is_err());
-    // INVARIANT F-7.
+    // INVARIANT F-7. The lock keeps an update of the proxy from allowing the lease again between
+    // the revocation and the write.
     if is_lost
         && let Ok(_turn) = control.filling(token).try_lock_owned()
         && leases.revoke(token, Duration::ZERO).await

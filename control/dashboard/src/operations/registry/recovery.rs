@@ -59,7 +59,8 @@ pub(super) async fn recover(
         groups.len(),
         groups.values().map(Vec::len).sum::<usize>(),
     );
-    // Groups without slots.
+    // The proxy also keeps the groups without slots. They are restored unless one of their servers
+    // is in another group now.
     for GroupMembers { id, servers } in &best.groups {
         if !groups.values().flatten().any(|addr| servers.contains(addr)) {
             groups.entry(*id).or_insert_with(|| servers.clone());
@@ -77,7 +78,8 @@ pub(super) async fn restore(
 ) -> Result<String> {
     let mut new = backup.product(&control.settings.model.product_name)?;
     let all = read_tables(control, backup.proxies).await;
-    // A proxy that serves clients knows better than the keys.
+    // The slots of a proxy that serves clients are better evidence than the places of the keys. So
+    // the servers are only searched without such a proxy, or on request.
     let has_witness = all.iter().any(|table| table.is_online && table.has_slots());
     // Such a proxy also knows whether an import runs.
     let marks = if has_witness { Marks::default() } else { Marks::of(control, &new).await };
@@ -88,7 +90,8 @@ pub(super) async fn restore(
     };
     let slots = new.all_forms(&Proxy::default());
     let generations = control.store.generations();
-    // Other proxies have no clients, and older slots than the product.
+    // Only these proxies can lose anything. The others have no clients, and older slots than the
+    // product.
     let is_in_use =
         |table: &&ProxyTable| table.is_online || !generations.includes(table.generation);
     confirm_loss(control, all.iter().filter(is_in_use), (&slots, new.placement()), consent).await?;
@@ -248,7 +251,8 @@ async fn read_tables(control: &Control, others: Vec<Proxy>) -> Vec<ProxyTable> {
     let proxies: BTreeMap<_, _> = proxies.map(|proxy| (proxy.token.clone(), proxy)).collect();
     for (proxy, stats) in control.answering(proxies.into_values().collect(), ANSWER_TIMEOUT).await {
         let table = control.read_table(&proxy, &stats).await;
-        // A proxy that has restarted since has lost its slots.
+        // A proxy that has restarted since has lost its slots. So its stored table is only replaced
+        // by one that has slots, and is not older.
         let is_later =
             |stored: &ProxyTable| table.has_slots() && table.generation >= stored.generation;
         if tables.get(&proxy.token).is_none_or(is_later) {

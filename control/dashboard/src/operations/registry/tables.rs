@@ -91,11 +91,12 @@ async fn group_servers(
                 let has_history = |of_primary: &ServerInfo| {
                     field(&info, "master_replid") == field(of_primary, "master_replid")
                 };
-                // Replicas of port 0 are parked.
+                // A replica of port 0 is parked. It still belongs to its group, although it follows
+                // no server.
                 let follows = field(&info, "master_addr") == primary
                     || field(&info, "master_port") == "0"
                     || of_primary.as_ref().is_none_or(has_history);
-                // A server can have several names.
+                // A server can have several names, so only the first one with each run id is taken.
                 (follows || kept.contains(addr)) && run_ids.insert(field(&info, "run_id"))
             }
             Err(_) => kept.contains(addr) || known.contains(addr),

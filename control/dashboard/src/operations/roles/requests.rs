@@ -30,7 +30,8 @@ impl Look {
     async fn at(control: &Control, id: u16) -> Result<Self> {
         control.read(|product| product.existing_group(id).map(drop))?;
         let servers = control.servers_of(id);
-        // The last timeout of a server may be older than its return.
+        // All servers are asked, also those that `histories::refresh` would skip after a timeout:
+        // they may have returned since.
         control.servers.refresh(servers.clone()).await;
         let found = control.comparison(id).zip(servers.into_iter().next());
         let (compared, primary) =
@@ -82,7 +83,8 @@ pub(crate) async fn check_replica(
     let coverage = control.histories.of(group).coverage(&state);
     let is_copy =
         coverage.is_some_and(|coverage| !coverage.has_diverged && !coverage.has_own_writes);
-    // A replica that moves between groups only has keys that its primary keeps.
+    // A connected replica of another group only has keys that its primary keeps, so moving it to
+    // this group loses none.
     let follows_member = control.read(|product| {
         let mut primaries = product.groups().filter_map(|group| product.primary(group.id));
         primaries.any(|primary| state.follows(primary))
@@ -167,7 +169,8 @@ pub(crate) async fn synchronize(control: &Control, addr: &str, consent: Consent)
             }
             return refill(control, addr).await;
         }
-        // The loop in `roles.rs` applies the guard when the server and its primary answer.
+        // No confirmation is needed here, because the data is not released: the loop in `roles.rs`
+        // applies the guard when the server and its primary answer.
         _ => {
             histories::update(control, look.id, |_| {}).await?;
             return request(control, addr).await;
@@ -384,7 +387,8 @@ fn shortfall(control: &Control, look: &Look, addr: &str, keys: u64) -> Option<St
         .zip(look.compared.coverages.get(addr))
         .filter(|(last, own)| last.is_behind(own.offset) == Some(true));
     let is_current = look.compared.current.contains(addr);
-    // The stored number can be twice the real one.
+    // The stored number can be twice the real one, so without a recent answer only less than half
+    // of it counts as fewer.
     let has_fewer = last.map_or(keys < lineage.keys / 2, |last| is_clearly_more(last.keys, keys));
     let known = lineage.server(addr);
     let age = match lag {

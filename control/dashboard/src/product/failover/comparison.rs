@@ -92,7 +92,7 @@ pub(crate) struct Comparison {
     pub(crate) replicas: Vec<(String, ReplicaState)>,
     /// How much of the data each server has, by address.
     pub(crate) coverages: BTreeMap<String, Coverage>,
-    /// The servers that were not behind when the primary was last seen.
+    /// The servers whose data was current: they were not behind when the primary was last seen.
     pub(crate) current: BTreeSet<String>,
     /// The addresses of the members of the in-sync set, also if they have restarted.
     pub(crate) members: BTreeSet<String>,

@@ -42,7 +42,7 @@ pub(super) fn decide(Observed { group, primary, replicas }: Observed<'_>) -> Com
         let is_chosen =
             latest_member.is_none() && candidate.as_ref().is_ok_and(|best| best.addr == addr);
         (is_chosen && !group.may_have_new_writes(&primary))
-            || (has_lost_data && addr != group.addr && group.has_all_keys(addr))
+            || (has_lost_data && addr != group.addr && group.has_all_writes(addr))
     });
 
     let obstacle = group.obstacle(&primary);
@@ -55,7 +55,7 @@ pub(super) fn decide(Observed { group, primary, replicas }: Observed<'_>) -> Com
         servers.filter_map(|server| Some((server.addr.clone(), group.coverage(&server.addr)?)));
     Comparison {
         coverages: coverages.collect(),
-        current: group.servers_where(|addr| group.currency(addr).is_ok()),
+        current: group.servers_where(|addr| group.current_offset(addr).is_ok()),
         members: group.servers_where(|addr| group.was_member(addr)),
         complete: group.servers_where(|addr| {
             group.is_complete_member(addr) || group.has_acknowledged_writes_on_disk(addr)
@@ -94,12 +94,13 @@ impl Comparing<'_> {
 
     /// Whether each server that may have acknowledged writes is empty, or is proven to have
     /// none that the server `own` lacks.
-    fn has_all_keys(&self, own: &str) -> bool {
+    fn has_all_writes(&self, own: &str) -> bool {
         let has_no_more = |other: &str| {
             self.state(other).is_some_and(|state| state.keys == 0)
                 || self.prove(own, other).is_some()
         };
-        // A server outside of the in-sync set has no acknowledged write that all members lack.
+        // If `own` was a member, the servers outside of the in-sync set can be ignored, because
+        // they have no acknowledged write that all members lack.
         let must_be_covered = |other: &str| {
             let is_member =
                 self.situation.members.as_ref().is_some_and(|all| all.contains_key(other));

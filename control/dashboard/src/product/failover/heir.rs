@@ -80,6 +80,7 @@ impl Succession<'_> {
         others.chain([&lineage.primary]).filter(|other| self.supersedes(other)).cloned().collect()
     }
 
+    /// Whether the data of `other` may be replaced once the heir is the primary.
     fn supersedes(&self, other: &str) -> bool {
         let lineage = &self.compared.lineage;
         let is_primary = other == lineage.primary;
@@ -93,7 +94,8 @@ impl Succession<'_> {
         if self.is_failover() || self.was_chosen_for_its_file() {
             return proof.is_some() || (is_primary && self.has_known_writes_of_primary());
         }
-        // An operator has overruled the rules, and the primary may get further writes.
+        // An operator has overruled the rules, and the old primary may get further writes. So of
+        // all proofs, only the offsets count for a replica.
         if is_primary { self.has_known_writes_of_primary() } else { proof == Some(Proof::Offsets) }
     }
 
@@ -127,6 +129,7 @@ impl Succession<'_> {
         matches!(self.cause, Cause::Dead | Cause::Lost)
     }
 
+    /// Whether an operator forces the promotion although the primary still serves, and gets writes.
     fn bypasses_serving_primary(&self) -> bool {
         self.cause == Cause::Forced && self.compared.primary == PrimaryState::Serving
     }

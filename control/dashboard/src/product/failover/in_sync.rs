@@ -60,7 +60,8 @@ pub(crate) enum Reach {
 /// The mark of each replica, by address.
 pub(crate) type Marks = BTreeMap<String, Mark>;
 
-/// An offset of the primary that a replica has to reach next.
+/// An offset of the primary that a replica has to reach next, and when the primary had it. The time
+/// that the replica needs to reach it shows whether the replica keeps up.
 #[derive(Clone, Copy)]
 pub(crate) struct Mark {
     offset: u64,
@@ -124,6 +125,8 @@ impl GroupView<'_> {
     pub(crate) fn next_set(&self, old: &InSyncSet, marks: &mut Marks) -> InSyncSet {
         let mut set = old.clone();
         let primary = &self.compared.lineage.primary;
+        // The set belongs to an earlier process of the primary, so it says nothing about the writes
+        // of this one. It begins again with the primary alone.
         if set.members.get(primary) != Some(&self.primary.run_id) {
             set.members = [(primary.clone(), self.primary.run_id.clone())].into();
             set.joining.clear();
@@ -149,6 +152,8 @@ impl GroupView<'_> {
         let next = Mark { offset: primary.offset, seen: primary.seen, was_prompt: false };
         let mark = marks.entry(replica.server.addr.clone()).or_insert(next);
         let progress = replica.progress();
+        // The older of both answers counts, so that an old answer does not make the replica seem
+        // late.
         let compared_at = progress.map_or(primary.seen, |own| own.seen.min(primary.seen));
         let is_late = compared_at.saturating_duration_since(mark.seen) >= self.patience;
         let has_reached = replica.reach != Reach::Nobody

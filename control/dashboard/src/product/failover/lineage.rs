@@ -92,7 +92,8 @@ pub(crate) struct BeforeRestart {
     pub(crate) time: u64,
 }
 
-/// Whether the first number of keys is higher than the last writes and expiries would explain.
+/// Whether the first number of keys is higher than the last writes and expiries would explain. The
+/// tolerance is a tenth of `other`, but at least 10 keys, or `other` itself if that is less.
 pub(crate) fn is_clearly_more(keys: u64, other: u64) -> bool {
     keys.saturating_sub(other) > (other / 10).max(other.min(10))
 }
@@ -309,6 +310,8 @@ impl Lineage {
         self.run_id.clone_from(&state.run_id);
         self.impostor = None;
         self.servers.remove(addr);
+        // The number of keys is only updated when it has changed a lot, because each change of the
+        // lineage costs a write to the store.
         let has_doubled = state.keys / 2 >= self.keys;
         let has_halved = self.keys > FEW_KEYS && state.keys < self.keys / 2;
         if has_doubled || has_halved || self.keys == 0 {
@@ -326,6 +329,8 @@ impl Lineage {
         let left = branch.and_then(|branch| {
             Some((self.spans.iter().position(|span| span.id == branch.id)?, branch.offset))
         });
+        // The spans after the branch are no longer part of the group's data, and the others end at
+        // the branch at the latest. Without a known branch, the chain begins again.
         self.spans.truncate(left.map_or(0, |(place, _)| place + 1));
         for span in &mut self.spans {
             span.end = left.map(|(_, offset)| offset.min(span.end.unwrap_or(u64::MAX)));

@@ -91,13 +91,15 @@ impl Circumstances {
         }
         // INVARIANT F-5. The pause keeps a group that flaps from losing writes in one failover after another.
         let permitted = if self.is_durable { LOSSLESS_FAILOVERS_MAX } else { 1 };
+        // The pause counts from the earliest of the last `permitted` failovers. With fewer
+        // failovers than that, there is no pause.
         let earliest = self.failovers.iter().nth_back(permitted - 1)?;
         let seconds = (earliest + self.pause.as_secs()).saturating_sub(self.now);
         (seconds > 0).then_some(Obstacle::Pause { seconds })
     }
 
     fn by_state(&self) -> Option<Obstacle> {
-        // INVARIANT F-4.
+        // INVARIANT F-4. Without the coordinator, the new primary could not be stored.
         if !self.has_coordinator {
             return Some(Obstacle::NoCoordinator);
         }

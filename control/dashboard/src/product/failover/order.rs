@@ -65,12 +65,15 @@ impl Comparing<'_> {
         if self.covers_by_stream(own, other) {
             return Some(Proof::FileAndStream);
         }
-        // A rewrite that no dashboard has seen can make a file seem short. Any other replica may then be far older.
+        // A rewrite that no dashboard has seen can make a file seem short. So this proof is only
+        // accepted for the primary and for members: any other replica may be far older than
+        // `other`.
         if (own == self.addr || self.was_member(own)) && self.covers_by_files(own, other) {
             return Some(Proof::Files);
         }
 
-        // The last two proofs rest on what is stored, and on honest disks. A measurement outranks them.
+        // The last two proofs rest on what is stored, and on honest disks. So they do not count if
+        // the measured files show that `other` has at least as much as `own`.
         if self.covers_by_files(other, own) {
             return None;
         }

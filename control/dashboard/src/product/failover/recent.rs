@@ -73,6 +73,7 @@ impl Recent {
         self.history.clone_from(&state.history);
         self.has_branch = state.branch.is_some();
         self.has_followed = false;
+        // The offsets stay strictly ascending: an unchanged offset only gets the new time.
         while self.offsets.back().is_some_and(|(_, last)| *last >= state.offset) {
             self.offsets.pop_back();
         }
@@ -141,7 +142,8 @@ impl Recents {
         if let Some(run) = runs.iter_mut().find(|run| run.run_id == state.run_id) {
             return run.note(at, state, has_current_file);
         }
-        // A server that crashes again and again must not push out the process that had the data.
+        // A server that crashes again and again must not push out the process that had the data. So
+        // the processes with the most answers stay, and not the latest ones.
         runs.sort_by_key(|run| std::cmp::Reverse(run.answers));
         runs.truncate(RUNS_MAX - 1);
         let mut run = Recent { run_id: state.run_id.clone(), ..Recent::default() };

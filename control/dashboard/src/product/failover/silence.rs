@@ -18,7 +18,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The longest time between two rounds.
+/// The longest time between two rounds. After a longer gap, this process was probably suspended,
+/// and the silence begins again (F-1).
 const ROUND_MAX: Duration = Duration::from_millis(2300);
 
 /// The questions to a server that one observer has sent without an answer.

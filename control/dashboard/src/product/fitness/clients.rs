@@ -15,6 +15,7 @@ const DATA_PER_BUFFER_MAX: u64 = 16;
 pub(super) fn small_replica_buffer(Server { addr, state }: Server<'_>) -> Option<Flaw> {
     let limit = state.profile.replica_buffer?.hard;
     let dataset = state.profile.dataset;
+    // The range begins at 1, because 0 means no limit.
     (1..dataset / DATA_PER_BUFFER_MAX).contains(&limit).then(|| {
         let text = format!(
             "{addr} only keeps {} of changes while it sends its data, so writes can stop new \

@@ -30,6 +30,8 @@ impl Product {
             }
         }
         let mut groups = BTreeMap::new();
+        // Gives a number to a primary, and returns false if the number is invalid or taken. Each of
+        // the three passes below removes from `open` the primaries that have got a number.
         let mut take = |id: u16, addr: &String| {
             let is_free = GroupId::new(id).is_some() && !groups.contains_key(&id);
             is_free && groups.insert(id, addr.clone()).is_none()

@@ -33,6 +33,7 @@ impl Grants {
     pub(crate) fn grant(&self, token: String) {
         let mut last = self.last.borrow_mut();
         if last.len() >= PROXIES_MAX {
+            // Forgetting is safe, because each proxy then counts as extended just now (F-20).
             last.clear();
             self.known_since.set(Instant::now());
         }

@@ -19,7 +19,7 @@ use super::{LeaseSource, Leases};
 
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The clocks of two machines may run at different speeds, by up to this fraction.
+/// The clocks of two machines may run at different speeds, by up to one part in this many.
 const DRIFT: u32 = 20;
 
 /// The dashboards that a proxy asks.
@@ -78,7 +78,8 @@ impl Leases {
         while !panels.iter().all(|panel| panel.has_no_grant(&unused)) {
             let Some(answer) = answers.join_next().await else { return false };
             if let Ok((addr, Some(unused_for))) = answer {
-                // All answers must refer to the same moment: a proxy can get each grant from another majority.
+                // All answers must refer to the same moment, because a proxy can get each grant
+                // from another majority. So the time since the question is subtracted.
                 unused.push((addr, unused_for.saturating_sub(asked.elapsed())));
             }
         }
@@ -124,6 +125,7 @@ impl Leases {
         let running = running.into_iter().map(|dashboard| dashboard.admin_addr);
         let (mut dashboards, new): (BTreeSet<_>, BTreeSet<_>) =
             running.partition(|addr| old.dashboards.contains(addr));
+        // The question names no proxy, because it only matters whether a dashboard answers.
         let answers = self.ask(new.iter().collect(), "").join_all().await;
         dashboards.extend(answers.into_iter().filter_map(|(addr, answer)| answer.map(|_| addr)));
         let grant_ms = u64::try_from(source.session.as_millis()).unwrap_or(u64::MAX);

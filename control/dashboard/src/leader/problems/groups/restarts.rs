@@ -68,7 +68,8 @@ impl GroupFacts<'_> {
                 "all servers have restarted, and {best} has later writes than the primary {addr}"
             );
         }
-        // A file loses its end in a power failure, and may have more keys for that reason.
+        // A file loses its end in a power failure. If that end had deletions, the primary has more
+        // keys than the better server, so this text does not give the numbers.
         if self.has_file(addr) && self.keys(addr) >= self.keys(best) {
             let writes = if self.compared.complete.contains(best) {
                 "all acknowledged writes"

@@ -128,7 +128,7 @@ impl Backups {
         let delayed = states.iter().filter(|(_, state)| state.sync_delay != Some(Duration::ZERO));
         let delays = delayed.map(async |(addr, _)| {
             servers
-                .sync_delay(addr)
+                .prepare_sync_delay(addr)
                 .await
                 .map_err(|error| KeyHold::Impossible(format!("{addr}: {error}")))
         });
@@ -169,7 +169,8 @@ impl Backups {
             self.forks.last.borrow_mut().take_if(|hold| hold.id == id).ok_or_else(too_late)?;
         hold.resume.send(()).map_err(|()| too_late())?;
         let moment = hold.moment.await.map_err(|_| too_late())?;
-        // A newer leader would have released the slots.
+        // A newer leader would have released the slots. So the snapshots only show one moment if
+        // this term has lasted until now.
         self.control.confirm_term().await?;
         check_layout(&self.control, &self.layout(id)?)?;
         Ok(OrderResult::Moment(moment))

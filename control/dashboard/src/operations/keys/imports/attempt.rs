@@ -69,7 +69,8 @@ impl TransferObserver for Progress {
     fn replicas(&self, side: Side) -> AwaitedReplicas<'_> {
         let Some(imports) = &self.attempt else { return AwaitedReplicas::default() };
         let awaited = imports.control.awaited_replicas(self.group, side);
-        // Until the end, the sources have all keys.
+        // Until the import is finished, the sources still have all keys, so a failover loses none.
+        // Only the finish has to wait for the in-sync set.
         let is_finishing = matches!(imports.wishes.borrow().task, Some((Task::Finish { .. }, _)));
         if is_finishing { awaited } else { AwaitedReplicas { in_sync: None, ..awaited } }
     }
@@ -133,7 +134,8 @@ impl Imports {
         let mut wishes = self.wishes.subscribe();
         let is_open = || control.read(|product| product.access().is_open());
         if is_open() && !self.record.borrow().sources.is_empty() {
-            // The last leader has ended between two writes.
+            // The last leader has opened the product, and has ended before it could store the
+            // finished record.
             let _ = self
                 .store(ImportRecord {
                     is_finished: true,
@@ -157,7 +159,7 @@ impl Imports {
             let mut attempt = Attempt {
                 imports: &self,
                 following_since: None,
-                has_begun: false,
+                has_begun_copy: false,
                 failed_key: None,
             };
             let ended = Box::pin(attempt.run()).await;
@@ -168,6 +170,8 @@ impl Imports {
                     if attempt.following_since.is_some_and(|since| since.elapsed() >= STABLE_TIME) {
                         delays = new_delays();
                     }
+                    // `None`: no lasting cause, as in an outage. `Some(true)`: a cause that is seen
+                    // for the first time.
                     let delay = match attempt.cause(&error).map(|cause| causes.insert(cause)) {
                         None => delays.next_delay(),
                         Some(true) if causes.len() < CAUSES_MAX => RETRY_DELAY_MAX,
@@ -180,7 +184,7 @@ impl Imports {
                             Duration::MAX
                         }
                     };
-                    self.note_failure(&error, attempt.has_begun);
+                    self.note_failure(&error, attempt.has_begun_copy);
                     delay
                 }
             };
@@ -191,20 +195,21 @@ impl Imports {
                 .clone()
                 .unwrap_or_else(|| "the import was interrupted".to_owned());
             self.end_task(None, Some(refusal));
-            // An order may change the cause.
+            // An order that stops the attempt ends the delay, because it may remove the cause. With
+            // `Duration::MAX`, only such an order does.
             let _ = timeout(delay, wishes.wait_for(|wishes| wishes.stops > 0)).await;
             drop(turn);
         }
     }
 
-    fn note_failure(&self, error: &TransferError, has_begun: bool) {
+    fn note_failure(&self, error: &TransferError, has_begun_copy: bool) {
         let mut report = self.report.borrow_mut();
         let text = error.to_string();
         if report.error.as_ref() != Some(&text) {
             warn!(self.control.log, "an import has to copy all keys again"; "error" => &text);
         }
         report.is_stuck = matches!(error, TransferError::Unfit { .. });
-        if has_begun {
+        if has_begun_copy {
             report.restart_reason = Some(text.clone());
         }
         report.error = Some(text);
@@ -236,7 +241,7 @@ struct Attempt<'a> {
     imports: &'a Rc<Imports>,
     following_since: Option<Instant>,
     /// The attempt has deleted the keys of the product.
-    has_begun: bool,
+    has_begun_copy: bool,
     failed_key: Option<String>,
 }
 
@@ -244,7 +249,7 @@ impl Attempt<'_> {
     /// The key or the lasting reason that would also end the next copy, if any.
     fn cause(&self, error: &TransferError) -> Option<String> {
         match error {
-            TransferError::Unfit { text } if self.has_begun => Some(text.clone()),
+            TransferError::Unfit { text } if self.has_begun_copy => Some(text.clone()),
             _ => self.failed_key.clone(),
         }
     }
@@ -301,7 +306,7 @@ impl Attempt<'_> {
         };
         let (mut import, mut targets) = self.step(checked, prepared).await?;
         let warnings = warnings(control, &origins, &import).await;
-        // INVARIANT D-14.
+        // INVARIANT D-14. The copy deletes and writes keys, so the product is closed first.
         close(control, &checked.layout).await?;
         for ((stored, source), notes) in
             record.sources.iter_mut().zip(&mut given).zip(&origins.notes)
@@ -312,7 +317,7 @@ impl Attempt<'_> {
         self.step(checked, targets.mark()).await?;
         imports.owner.set(KeyOwner::Import);
         imports.store(ImportRecord { has_marks: true, ..record }).await?;
-        self.has_begun = true;
+        self.has_begun_copy = true;
         imports.enter(ImportPhase::Copying);
         imports.lags_ms.replace(vec![0; import.feeds().len()]);
         imports.report.replace_with(|old| admin_api::keys::ImportReport {
@@ -360,7 +365,8 @@ impl Attempt<'_> {
         let frozen = imports.freeze_report();
         let may_be_read = !imports.record.borrow().allows_eviction;
         if may_be_read && let Err(error) = set_access(control, ClientAccess::ReadOnly).await {
-            // The observer updates a proxy that has missed the new access.
+            // `Unfinished` means that the access is stored, and only a proxy has missed it. The
+            // observer updates that proxy later, so the import continues.
             let DashboardError::Unfinished(_) = error else { return Err(error.into()) };
         }
         drop(frozen);
@@ -391,7 +397,9 @@ impl Attempt<'_> {
             let is_cut = self.step(checked, round).await?;
             self.store_followed(import).await?;
             let task = imports.wishes.borrow().task.as_ref().map(|(task, _)| *task);
-            // A given replica may have been promoted while its primary still answers.
+            // A source that was given as a replica may have been promoted while its primary still
+            // answers. No outage shows that, so the sources are searched again before a `verify` or
+            // an unforced `finish`.
             let is_checked = task.is_some_and(|task| task != Task::Finish { is_forced: true });
             if is_checked || (is_cut && searched_at.elapsed() >= SEARCH_PERIOD) {
                 let search = async {

@@ -36,7 +36,8 @@ impl Imports {
         &self,
         consent: Consent,
     ) -> Result<OrderResult> {
-        // Waiting for the turn would restart a running import.
+        // `stop` would end the attempt of a running import, which would then copy all keys again.
+        // So the order is refused before that.
         self.control.admit(Operation::Load)?;
         let _turn = self.stop().await;
         let serves_keys = self.control.read(|product| {
@@ -67,7 +68,8 @@ impl Imports {
         consent: Consent,
         has_ended: bool,
     ) -> Result<OrderResult> {
-        // Waiting for the turn would restart a running import.
+        // `stop` would end the attempt of a running import, which would then copy all keys again.
+        // So the order is refused before that.
         if self.report().is_some() {
             return Err(Refusal::Busy(Activity::Import).into());
         }

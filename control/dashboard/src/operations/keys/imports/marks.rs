@@ -1,4 +1,5 @@
-//! Whose keys the groups have. `transfer` sets and reads their marks (INVARIANT D-16).
+//! Whose keys the groups have. A *mark* is a function library on a primary, which shows that an
+//! import is running there. `transfer` sets and reads the marks (INVARIANT D-16).
 //!
 //! Bounds: after an import, one request for each new process of a primary.
 

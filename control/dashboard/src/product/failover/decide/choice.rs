@@ -124,6 +124,8 @@ impl Comparing<'_> {
         let silent_for = self.situation.policy.dead_for.unwrap_or_default();
         let idle_for = state.link.as_ref().and_then(|link| link.idle_for);
         let is_chained = self.others.iter().any(|other| state.follows(&other.addr));
+        // The replica may know the primary under another address. So it also counts if it has the
+        // group's history and follows no other server of the group.
         let is_replica = state.follows(self.addr) || (self.coverage(addr).is_some() && !is_chained);
         let is_recent = |idle_for: Duration| {
             // A primary at its `maxclients` answers no new connection, however healthy it is. So it gets the
@@ -137,6 +139,8 @@ impl Comparing<'_> {
 
     /// Whether a promotion that was given up has detached a server, and the primary has continued without it.
     fn is_left_behind(&self, addr: &str, state: &ServerState, offset: u64) -> bool {
+        // `accepted` is the offset up to which the primary may be ahead without ruling the server
+        // out.
         let accepted = match self.lineage().heir.as_ref().filter(|heir| heir.addr == addr) {
             // The return of the primary may not have been stored.
             Some(heir) => heir.primary_offset.max(offset),
@@ -148,20 +152,24 @@ impl Comparing<'_> {
 
     /// Returns the offset of a replica that may take over, or the reason why it may not.
     fn check_eligible(&self, server: &GroupServer, state: &ServerState) -> Result<u64, Ineligible> {
-        // INVARIANT I-9. A replica that has restarted with all writes on its disk waits first:
-        // the primary may have restarted at the same time, and then needs no failover.
+        // INVARIANT I-9. A replica that has restarted with all writes on its disk waits first: the
+        // primary may have restarted at the same time, and then needs no failover. Its offset
+        // counts as 0, because its file has no replication id that would make the offset
+        // comparable.
         let has_waited = state.uptime >= RETURN_PATIENCE;
         let offset = if has_waited && self.has_acknowledged_writes_on_disk(&server.addr) {
             0
         } else {
             // A replica that was behind (F-3) or is not in sync (I-2) would lose writes.
-            let offset = self.currency(&server.addr)?;
+            let offset = self.current_offset(&server.addr)?;
             self.check_in_sync(&server.addr, state)?;
             offset
         };
 
         let has_refused = self.lineage().has_refused(&server.addr);
         let is_heir = self.lineage().heir.as_ref().is_some_and(|heir| heir.addr == server.addr);
+        // `has_enough`: the replica has reached the last known offset of the primary, or other
+        // checks deal with what it lacks: its rank after refused commands, or the in-sync set.
         let has_last_offset = self.recent().is_some_and(|last| offset >= last.offset());
         let has_enough = has_last_offset || has_refused || self.situation.members.is_some();
         // Migrations do not wait for a replica that is not marked as synchronized, so it may

@@ -20,7 +20,8 @@ impl Comparing<'_> {
         let is_unseen = |addr: &String| match (self.situation.observation)(addr) {
             Observation::Answer(_) => false,
             Observation::Silent(_) => true,
-            // In a new group, nothing suggests a restart.
+            // A lineage without a primary belongs to a new group. There, nothing suggests a
+            // restart, so a server that was not asked yet is not at risk.
             Observation::Unasked => !self.lineage().primary.is_empty(),
         };
         let is_at_risk = |addr: &String, may_have_more: bool| {
@@ -30,13 +31,16 @@ impl Comparing<'_> {
         let standing = |addr| self.lineage().server(addr).standing;
         let mut others = self.others.iter().map(|other| &other.addr);
         match primary {
-            // The primary may list a replica under another address than the product has.
+            // The primary may list a replica under another address than the product has. So its
+            // list is ignored, and any server of the group that is at risk counts.
             PrimaryState::Lost | PrimaryState::Undecided => {
                 others.any(|addr| is_at_risk(addr, standing(addr) != Standing::Released))
             }
-            // All replicas of the primary must be at risk, because a healthy replica has to stay connected.
+            // The remedy disconnects all replicas of the primary, and a healthy one has to stay
+            // connected. So all of them must be at risk.
             PrimaryState::Serving => {
-                // Both times are whole seconds.
+                // The time and the uptime are both whole seconds, so the process may have started
+                // one second earlier than their difference says.
                 let started = self.situation.now.saturating_sub(state.uptime.as_secs() + 1);
                 let has_lost =
                     self.lineage().loss.as_ref().is_some_and(|loss| loss.time >= started);

@@ -108,7 +108,8 @@ impl Comparing<'_> {
                 matches!(verdict, ReplicaState::OnlyCopy | ReplicaState::TooOld)
             }
             PrimaryState::Lost | PrimaryState::Undecided => true,
-            // Before Redis 4.0, a parked replica forgets its offset.
+            // A dead primary may return empty, so its replicas are parked. But a replica without a
+            // replication id (before Redis 4.0) is not, because it would forget its offset.
             PrimaryState::Silent if may_primary_restart => replica.history.is_some(),
             // If the replica follows a server outside of the group, nothing shows that the followed server
             // has the replica's data.
@@ -175,7 +176,8 @@ impl Comparing<'_> {
             {
                 SyncState::Syncing
             }
-            // Reads must not return the keys of another group.
+            // The server is connected to another primary and lacks the group's history, so it may
+            // have the keys of another group. The mark `Syncing` stops reads from it.
             ReplicaState::Waiting
                 if is_synced(server)
                     && state.is_linked()

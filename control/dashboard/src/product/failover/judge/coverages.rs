@@ -82,12 +82,13 @@ impl Comparing<'_> {
     }
 
     /// The offset of a server that has the data of the group, and is not behind (INVARIANT F-3).
-    pub(crate) fn currency(&self, addr: &str) -> Result<u64, Ineligible> {
+    pub(crate) fn current_offset(&self, addr: &str) -> Result<u64, Ineligible> {
         let known = self.lineage().server(addr);
         let Some((coverage, state)) = self.coverage(addr).zip(self.state(addr)) else {
             return Err(self.why_without_coverage(addr));
         };
-        // The replica may have been flushed after the last answer of the primary.
+        // The replica may have been flushed after the last answer of the primary. With the same
+        // history and offset, it should have the same keys, so less than half of them shows that.
         let is_emptied = self.recent().is_some_and(|last| {
             last.offset() == state.offset
                 && last.history == state.history
@@ -104,6 +105,8 @@ impl Comparing<'_> {
         if self.lineage().run_id.is_empty() && down_for > silent_for + DISCONNECTED_MAX {
             return Err(Ineligible::Disconnected(down_for));
         }
+        // `None`: the remembered answers of the primary do not reach back to this offset. Then the
+        // stored finding decides, which only holds for the process that it was made for.
         match self.recent().and_then(|last| last.is_behind(coverage.offset)) {
             Some(false) => Ok(coverage.offset),
             None if known.run_id != state.run_id => Err(Ineligible::Restarted),
@@ -156,7 +159,7 @@ impl Comparing<'_> {
     pub(crate) fn is_complete_member(&self, addr: &str) -> bool {
         self.situation.members.is_some()
             && self.state(addr).is_some_and(|state| self.check_in_sync(addr, state).is_ok())
-            && self.currency(addr).is_ok()
+            && self.current_offset(addr).is_ok()
     }
 
     /// The coverage of a replica that was up to date when its primary restarted, until another one has copied the primary.

@@ -92,7 +92,8 @@ impl Comparing<'_> {
         // A process with an unknown branch was a replica of another server in between.
         // An id without a branch comes with a new backlog.
         let is_continuous = state.branch.is_none() || self.lineage().coverage(state).is_some();
-        // A promotion parks the old primary for a moment.
+        // A promotion parks the old primary for a moment, so a parked one still counts as a
+        // primary.
         let is_primary = state.link.is_none() || (self.is_promoting() && state.follows(PARKED));
         state.run_id == self.lineage().run_id
             && is_primary
@@ -122,12 +123,16 @@ impl Comparing<'_> {
             Observation::Unasked => true,
             Observation::Silent(silent_for) => {
                 let known = self.lineage().server(&replica.addr);
+                // The primary only waits for `RETURN_PATIENCE`. This is the time that counts
+                // against it.
                 let waited = if self.is_rejected(state) {
                     silent_for
                 } else if known.is_behind {
                     state.uptime.max(silent_for)
                 } else {
-                    // Both servers have stopped together, and may start together.
+                    // Both servers have stopped together, and may start together. So the wait
+                    // begins with the start of the primary, however long the replica has been
+                    // silent.
                     state.uptime
                 };
                 known.standing == Standing::Copy && !is_whole && waited < RETURN_PATIENCE

@@ -55,6 +55,7 @@ impl Comparing<'_> {
     ) -> ReplicaState {
         let lacks_keys = self.lacks_keys(addr, state, primary);
         // A replica also refuses writes when its memory is full, and no synchronization ends that.
+        // So it counts as `Incomplete` instead of `Refusing`.
         let is_full = lacks_keys && state.evicts_as_replica;
         if self.lineage().has_refused(addr) && !is_full {
             ReplicaState::Refusing
@@ -80,6 +81,7 @@ impl Comparing<'_> {
     /// Judges a server that may follow the primary, but does not receive its writes.
     fn judge_link(&self, addr: &str, state: &ServerState, primary: &ServerState) -> ReplicaState {
         let Some(link) = &state.link else { return ReplicaState::Astray(None) };
+        // Only the ports are compared, because the primary may list the replica under another host.
         let has_port = |listed: &str| listed.rsplit(':').next() == addr.rsplit(':').next();
         let awaits_snapshot =
             primary.replicas.iter().any(|(listed, is_online)| !is_online && has_port(listed));
@@ -105,7 +107,8 @@ fn has_too_few_keys(replica: &ServerState, primary: &ServerState) -> Option<bool
     if replica.is_loading || primary.is_loading {
         return None;
     }
-    // For a cache, a part of the keys is better than no failover.
+    // A replica of a cache may lack half of the keys, because a part of them is better than no
+    // failover. Any other replica may lack one percent.
     let tolerated = primary.keys / if primary.is_cache { 2 } else { 100 };
     let missing = primary.keys.saturating_sub(replica.keys).saturating_sub(tolerated);
     if missing == 0 {

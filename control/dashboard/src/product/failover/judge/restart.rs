@@ -78,6 +78,7 @@ impl Comparing<'_> {
                 && self.is_later_than_primary(addr)
                 && !(self.situation.is_strict && self.unordered_member(addr).is_some())
         });
+        // Of several later members, the one that provably has the writes of most servers wins.
         later.map(|(addr, _)| addr).max_by_key(|addr| covered_count(addr))
     }
 
@@ -152,7 +153,9 @@ impl Comparing<'_> {
             && self.choose(&PrimaryState::Lost).is_ok_and(|best| self.is_caught_up(&best.addr));
         let is_long_enough = self.reaches_stream_of(addr)
             || self.covered_file(addr).is_some_and(|covered| self.fits(addr, other, &covered));
-        // An append-only file is newer than the snapshot that the other server has loaded.
+        // If the other server has restarted and has the group's history, it has loaded a snapshot,
+        // because append-only files have no replication id. The intact append-only file of the
+        // primary is newer than that snapshot.
         let has_old_snapshot = self.has_restarted(addr) && self.is_intact(self.addr);
         let is_unrelated = self.lineage().server(addr).standing == Standing::Kept;
         has_old_snapshot || (is_long_enough && (is_unrelated || !has_successor))

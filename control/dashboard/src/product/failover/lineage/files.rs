@@ -14,7 +14,8 @@ const EMPTY_SNAPSHOT_BYTES_MAX: u64 = 128;
 /// and by an eighth of the file. So a rewritten file is shorter than its record.
 const RECORD_STEP_BYTES: u64 = 8 << 20;
 
-/// After a rewrite or a synchronization, only one of two files gets a SELECT.
+/// After a rewrite or a synchronization, only one of two files gets a SELECT. So files with the
+/// same writes may differ by the size of that command.
 const SELECT_BYTES_MAX: u64 = 25;
 
 /// The size of an append-only file.
@@ -83,7 +84,8 @@ impl FileRecord {
         next
     }
 
-    /// Whether the recorded process still has this file. Two rewrites of similar data can have equal bases.
+    /// Whether the recorded process still has this file. Two rewrites of similar data can have
+    /// equal bases, so the file must also have at least the recorded size.
     pub(crate) fn is_file_of(&self, state: &ServerState) -> bool {
         let is_same = |size: FileSize| size.base == self.size.base && size.bytes >= self.size.bytes;
         self.run_id == state.run_id && !self.is_outdated && FileSize::of(state).is_some_and(is_same)

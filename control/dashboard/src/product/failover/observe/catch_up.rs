@@ -17,7 +17,8 @@ impl Comparing<'_> {
         if let Some(heir) = self.lineage.heir.take_if(|heir| heir.addr == addr) {
             self.lineage.inherit(heir);
         }
-        // A restore that has begun has no time limit.
+        // The announcement of a restore only expires while the accepted process still answers. Once
+        // that has stopped, the restore has begun, and has no time limit.
         let is_untouched =
             self.state(addr).is_some_and(|state| state.run_id == self.lineage.run_id);
         self.lineage.restores_until.take_if(|end| is_untouched && *end < self.situation.now);
@@ -40,6 +41,7 @@ impl Comparing<'_> {
                 continue;
             }
             // The synchronization of the server was requested before the lineage knew the server.
+            // That request has agreed to the replacement of its data.
             let is_released = !is_synced(server) || state.is_some_and(|state| state.follows(addr));
             let standing = match state.and_then(|state| self.lineage.coverage(state)) {
                 Some(coverage) if !coverage.has_diverged && !coverage.has_own_writes => {
@@ -143,7 +145,8 @@ impl Comparing<'_> {
         if run.history == replica.history {
             return !run.has_branch || self.lineage.primary.is_empty();
         }
-        // A primary gets a new replication id when its first replica connects.
+        // A primary gets a new replication id when its first replica connects. So if it had no
+        // replica at its last answer, a different id can still be its own.
         let is_linked = replica.follows(self.addr) && replica.is_linked();
         run.is_unreplicated
             && run.replicated == 0

@@ -100,7 +100,8 @@ impl Comparing<'_> {
             return known;
         }
 
-        // A replica still has the keys that have expired on the primary.
+        // A replica still has the keys that have expired on the restarted primary. So for a fair
+        // comparison, the keys that the primary has loaded count, including the expired ones.
         let keys = if has_restarted { primary.loaded_keys() } else { primary.keys };
         known.keep((!self.has_known_writes(primary)).then_some(keys));
         known.covered_file = self.covered_file(addr);
@@ -122,7 +123,7 @@ impl Comparing<'_> {
         // Published messages make the stream longer than the file, but are in neither file.
         let has_no_more = proof == Proof::Files || self.reaches_stream_of(addr);
         // Without the last answers of the primary, nothing shows for how long the replica has been behind.
-        let has_known_age = self.recent().is_some() && self.currency(addr).is_ok();
+        let has_known_age = self.recent().is_some() && self.current_offset(addr).is_ok();
         let is_current = is_best && state.link.is_some() && has_known_age && has_no_more;
         let position = Position { id: state.history.clone()?, offset: state.offset };
         is_current.then_some(BeforeRestart { position, time: self.situation.now })
@@ -155,7 +156,8 @@ impl Comparing<'_> {
     fn note_loss(&mut self, state: &ServerState, is_certain: bool) {
         let exact = self.recent().map(|last| last.keys);
         let keys_before = exact.unwrap_or(self.lineage.keys);
-        // Some keys have expired in the meantime, and the stored number is rough.
+        // Some keys have expired in the meantime, so a tenth may be missing. If only the rough
+        // stored number is known, half may be missing.
         let expected = keys_before - keys_before / if exact.is_some() { 10 } else { 2 };
         if (is_certain && keys_before > 0) || state.loaded_keys() < expected {
             let addr = self.addr.to_owned();

@@ -46,7 +46,8 @@ impl Comparing<'_> {
     /// Whether a restarted server has loaded its recorded file, with at least the recorded size. That size lags, so an intact
     /// file may still lack writes.
     pub(crate) fn is_intact(&self, addr: &str) -> bool {
-        // The file on a new disk has no writes at all. In a new group, it can still reach the recorded size.
+        // The file on a new disk has no writes at all. In a new group, it can still reach the
+        // recorded size. So an intact file must also have keys, or writes after its base.
         let has_writes = |file: Measurement| file.keys > 0 || file.size.bytes > file.size.base;
         self.has_restarted(addr)
             && !self.situation.recents.has_followed(addr)

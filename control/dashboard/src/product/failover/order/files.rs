@@ -22,6 +22,8 @@ struct FileEnd {
 impl FileEnd {
     fn at(bytes: u64, margin: u64, deletions: u64) -> Self {
         Self {
+            // Deletions have added an unknown number of bytes, so the writes may end anywhere
+            // before.
             earliest: if deletions == 0 { bytes.saturating_sub(margin) } else { 0 },
             latest: bytes.saturating_add(margin),
             mark: Some((bytes, deletions)),
@@ -82,7 +84,8 @@ impl Comparing<'_> {
         let sizes = self.stored_sizes(addr)?;
         let loaded = self.untouched_file(self.addr)?;
         let has_deletions = loaded.deletions > 0;
-        // See `is_given_up`.
+        // A file with deletions proves nothing. It is only stored for a server that may follow
+        // without a proof (see `is_given_up`), which a member of the in-sync set never does.
         let is_member = self.situation.members.as_ref().is_some_and(|all| all.contains_key(addr));
         let may_be_given_up = known.standing == Standing::Copy && !is_member;
         if self.has_run_between(self.addr) || (has_deletions && !may_be_given_up) {
@@ -149,7 +152,8 @@ impl Comparing<'_> {
         origin: u64,
         margin: u64,
     ) -> Option<FileEnd> {
-        // A rewritten file is shorter than its record.
+        // A rewritten file is shorter than its record. So a file that does not contain the last
+        // recorded size is another file, and its size cannot be converted.
         let record =
             self.lineage().files.get(addr).filter(|record| record.size.base == stored.base);
         let last = record.map_or(stored, |record| record.size);
@@ -160,7 +164,8 @@ impl Comparing<'_> {
         let bytes = origin.saturating_add(size.bytes).saturating_sub(stored.bytes);
         let mut end = FileEnd::at(bytes, margin, file.deletions);
         if record.is_some_and(|record| record.is_rewriting) && size.base != stored.base {
-            // The rewrite may have ended. That only makes a file seem shorter.
+            // The rewrite may have ended. That only makes a file seem shorter, so the earliest end
+            // still holds, but the latest is unknown.
             end.latest = u64::MAX;
         }
         Some(end)

@@ -10,7 +10,8 @@ impl Comparing<'_> {
         let Some((ours, theirs)) = self.coverage(own).zip(self.last_offset(other)) else {
             return false;
         };
-        // The last answer of a serving primary may be older than that of its replica.
+        // The last answer of a serving primary may be older than that of its replica, and so have a
+        // lower offset. It has the writes all the same, so the offsets are not compared.
         self.serves(own) || (ours.offset >= theirs && !self.lineage().is_incomplete(own))
     }
 

@@ -123,10 +123,12 @@ impl Source {
         }
     }
 
+    /// Notes whether the process has followed or written, and measures its file once, at the first
+    /// answer after it has loaded that file.
     fn note_load(&mut self, state: &ServerState) {
         self.has_followed |= state.link.as_ref().is_some_and(|link| link.down_for.is_some());
         if state.is_loading {
-            // A later load is that of a snapshot.
+            // A replica that loads again after its start loads the snapshot of a primary.
             self.has_followed |= self.has_loaded && state.link.is_some();
             self.loading_bytes = self.loading_bytes.or(state.loading_bytes);
             return;
