@@ -46,7 +46,7 @@ impl Config {
     }
 }
 
-/// Checks the settings.
+/// Checks the settings for the admin API, and normalizes the list in `admin_hosts`.
 pub(crate) fn check(config: &mut Config, findings: &mut Findings) {
     let is_useless = !config.admin_read_token.is_empty() && config.is_admin_open();
     findings.require(!is_useless, "admin_read_token", || {

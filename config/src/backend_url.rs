@@ -120,7 +120,8 @@ impl std::str::FromStr for BackendUrl {
                 url.addr.insert_str(0, addr::TLS_SCHEME);
                 Ok(url)
             }
-            // Other characters may belong to a password.
+            // The error quotes the scheme. With other characters than letters and digits, the text
+            // may be part of a password, so it gets an error that quotes nothing.
             Some((scheme, _)) if scheme.bytes().all(|b| b.is_ascii_alphanumeric()) => {
                 Err(BackendUrlError::Scheme { scheme: scheme.to_owned() })
             }

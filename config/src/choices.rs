@@ -29,6 +29,7 @@ pub(crate) trait Choice: Copy + PartialEq + 'static {
             let mut known = Self::WORDS.iter().chain(Self::ALIASES);
             known.find(|(known, _)| *known == word).map(|(_, value)| *value)
         };
+        // A word that is no name may be a boolean such as `yes`, which stands for `on` or `off`.
         find(&plain_word(word))
             .or_else(|| find(if parse_switch(word).ok()? { "on" } else { "off" }))
     }

@@ -157,7 +157,7 @@ fn check_jodis(config: &mut Config, findings: &mut Findings) {
     config.jodis_name = plain_word(&config.jodis_name);
     let name = config.jodis_name.as_str();
     if config.jodis_addr.is_empty() {
-        // Codis also does not register in this case.
+        // Without an address, Codis does not register either. So a name alone is only a warning.
         return findings.warn_if(!name.is_empty(), "jodis_name", || {
             "has no effect: `jodis_addr` is empty, so the proxy does not register".to_owned()
         });
@@ -179,8 +179,8 @@ fn check_jodis(config: &mut Config, findings: &mut Findings) {
         findings.require(false, "jodis_name", || format!("must be {known}, not `{name}`"));
     }
     let timeout = config.jodis_timeout;
-    let is_long = timeout.is_zero() || timeout >= SESSION_TIMEOUT_MIN;
-    findings.require(is_long, "jodis_timeout", || {
+    let is_long_enough = timeout.is_zero() || timeout >= SESSION_TIMEOUT_MIN;
+    findings.require(is_long_enough, "jodis_timeout", || {
         format!("must be at least {}", duration_text(SESSION_TIMEOUT_MIN))
     });
     findings.warn_if(config.topology.is_in_coordinator(), "jodis_addr", || {

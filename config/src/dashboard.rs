@@ -283,8 +283,10 @@ impl DashboardConfig {
 /// Shorter sessions would end during normal delays.
 const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
-/// A server may not answer for a moment, for example while it forks.
+/// A live server may not answer for a moment, for example while it forks. With a shorter time, it
+/// could count as dead.
 const FAILOVER_AFTER_MIN: Duration = Duration::from_secs(2);
 
-/// With the default `backend_recv_timeout`, no request waits longer for its server either.
+/// The default of `backend_recv_timeout`: a held request should not wait longer than one that waits
+/// for the reply of its server.
 const FAILOVER_HOLD_MAX: Duration = Duration::from_secs(30);

@@ -23,14 +23,15 @@ enum Form {
     Milliseconds,
 }
 
-/// No session timeout is that short in milliseconds, so these numbers are seconds.
+/// The largest number that is read as seconds. No session timeout is as short as 100 ms, so such a
+/// number cannot mean milliseconds.
 const SECONDS_MAX: u64 = 100;
 
 const KEYS: &[EarlierKey] = &[
     same("product", &["product_name"]),
     same("zk", &["coordinator_addr"]),
     same("coordinator", &["coordinator_name"]),
-    // These proxies use it for connecting, reading and writing.
+    // The older proxies have one timeout for connecting, reading and writing.
     same(
         "net_timeout",
         &["backend_connect_timeout", "backend_recv_timeout", "backend_send_timeout"],

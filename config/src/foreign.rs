@@ -21,6 +21,7 @@ pub(crate) fn explanation(text: &str) -> Option<String> {
     };
     if starts("listen:") > 0 && starts("servers:") > 0 {
         let is_redis = lines.iter().any(|line| line.as_slice() == ["redis:", "true"]);
+        // With several pools, their servers would be mixed in one list, so none are named.
         let servers = if starts("listen:") == 1 { listed("-") } else { SERVERS.to_owned() };
         if !is_redis {
             let text = "this is a file of twemproxy for memcached, which Keyway does not support";
@@ -36,7 +37,8 @@ pub(crate) fn explanation(text: &str) -> Option<String> {
         ));
     }
     if opens("StandaloneServerPool") || opens("SentinelServerPool") {
-        // The list can also contain replicas and Sentinels.
+        // The list of the file can also contain replicas and Sentinels, so the advice has a
+        // placeholder instead of its addresses.
         return Some(of_standalone_servers("predixy", SERVERS));
     }
     let has_value = |word| {
@@ -51,6 +53,7 @@ pub(crate) fn explanation(text: &str) -> Option<String> {
     })
 }
 
+/// The placeholder for the servers in a suggested command.
 const SERVERS: &str = "PRIMARY...";
 
 fn of_standalone_servers(program: &str, servers: &str) -> String {

@@ -87,7 +87,7 @@ pub struct Loader<C = Config> {
     /// The settings that were given with an empty text.
     emptied: BTreeSet<&'static str>,
     /// The names that are for this table, if several tables share a file.
-    takes: Option<fn(&str) -> bool>,
+    accepts_name: Option<fn(&str) -> bool>,
 }
 
 /// Reads the file with this path, which contains a secret.
@@ -186,12 +186,13 @@ impl<C: Table> Loader<C> {
         let mut seen = BTreeMap::new();
         for (key, value) in entries {
             let name = &setting_name(key.get_ref());
-            if self.takes.is_some_and(|takes| !takes(name)) {
+            if self.accepts_name.is_some_and(|accepts| !accepts(name)) {
                 continue;
             }
             let current_names = if C::HAS_EARLIER_NAMES { earlier::of_codis30(name) } else { None };
             let name = match current_names {
                 Some([setting, ..]) => setting,
+                // An old name without a corresponding setting.
                 Some([]) => continue,
                 None => name.as_str(),
             };
@@ -248,8 +249,8 @@ impl<C: Table> Loader<C> {
         // Short names first, so that the full name takes precedence.
         ours.sort_by_key(|(variable, name, _)| (full_name::<C>(name) == name, variable.clone()));
         for (variable, name, value) in &ours {
-            // The container image sets KEYWAY_LISTEN. KEYWAY_PROXY_ADDR can still open a port that the file
-            // has closed.
+            // The container image always sets KEYWAY_LISTEN, so it must not reopen a port that the
+            // file has closed with an empty `proxy_addr`. KEYWAY_PROXY_ADDR can still do that.
             if name == "listen" && self.emptied.contains("proxy_addr") {
                 let text = "it is ignored, because the file closes the port without TLS: \
                             KEYWAY_PROXY_ADDR would open it"
@@ -263,7 +264,8 @@ impl<C: Table> Loader<C> {
             let name = full_name::<C>(name);
             let origin = Origin::Environment { variable: variable.clone() };
             if let Some(key) = table::key::<C>(name) {
-                // Templates leave a variable empty if it has no value.
+                // Templates leave a variable empty if it has no value. So an empty one is ignored,
+                // unless an empty text is a value of this setting.
                 if key.field.may_be_empty() || !value.as_ref().trim().is_empty() {
                     self.set(name, &Given::Word(value.as_ref()), origin);
                 }
@@ -297,6 +299,8 @@ impl<C: Table> Loader<C> {
     /// # Errors
     /// All errors in all sources.
     pub fn finish(mut self) -> Result<Loaded<C>, ConfigError> {
+        // Such a name is an error if ignoring it would leave a port open, and only a warning if our
+        // own setting protects that port.
         for (own, problem) in self.foreign_names {
             let is_set = self.origins.0.contains_key(own) && !self.emptied.contains(own);
             if is_set { &mut self.warnings } else { &mut self.problems }.push(problem);
@@ -390,7 +394,7 @@ impl<C: Table> Loader<C> {
             return self.foreign_names.push((own, Problem { origin, text }));
         }
         let is_in_file = matches!(origin, Origin::File { .. });
-        if is_in_file && self.takes.is_some() {
+        if is_in_file && self.accepts_name.is_some() {
             return self.problems.push(Problem { origin, text: serve::unknown(name) });
         }
         if is_in_file && is_setting::<crate::ServeConfig>(name) {
@@ -490,6 +494,7 @@ fn closest_to(name: &str, known: impl Iterator<Item = &'static str>) -> Option<&
         .map(|(_, closest)| closest)
 }
 
+/// Whether a variable with our prefix is known to be no setting, and so needs no warning.
 fn is_ignored(name: &str, value: &str) -> bool {
     // Kubernetes sets the variables with `_service_` and `_port` for a service such as
     // `keyway-proxy`.

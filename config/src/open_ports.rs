@@ -38,7 +38,8 @@ impl DashboardConfig {
     pub fn open_port(&self) -> Option<String> {
         let has_certificates = self.admin_tls_auth_clients == ClientCertificates::Required;
         let names = setting_names();
-        // Proxies register without a user.
+        // Proxies register without a user, so `users` alone does not protect the port. That needs
+        // the password of the proxies, too.
         let has_secret = !self.product_auth.is_empty() || !self.proxy_auth.is_empty();
         let port = |is_protected, setting| {
             open_port(&self.admin_addr, has_certificates || is_protected, "use", setting)

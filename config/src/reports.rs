@@ -31,7 +31,8 @@ pub(crate) fn check(config: &mut Config, findings: &mut Findings) {
     findings.require(has_database || !needs_database, "metrics_report_influxdb_database", || {
         "is required with `metrics_report_influxdb_server`".to_owned()
     });
-    // HTTP basic authentication uses a colon as separator.
+    // HTTP basic authentication separates the user from the password with a colon, so the name
+    // cannot have one.
     let has_colon = config.metrics_report_influxdb_username.contains(':');
     findings.require(!has_colon, "metrics_report_influxdb_username", || {
         "must not contain a colon".to_owned()

@@ -135,7 +135,8 @@ impl TlsSettings {
         });
         if clients != ClientCertificates::Off {
             findings.require(is_enabled, clients_key, || format!("requires `{key}`"));
-            // Anyone can get a certificate from the authorities of the system.
+            // Without `tls_ca_file`, the authorities of the system would apply. Anyone can get a
+            // certificate from those, so it would prove nothing.
             findings.require(self.own.ca.is_some(), clients_key, || {
                 "requires `tls_ca_file`".to_owned()
             });

@@ -64,6 +64,7 @@ failover = \"off\"
         if self.host.parse::<std::net::Ipv6Addr>().is_ok() {
             self.host = format!("[{}]", self.host);
         }
+        // The parser takes an address, so the host gets an arbitrary port.
         let is_host = Peer::ADMIN.listen_addr(&format!("{}:1", self.host)).is_ok();
         findings.require(self.host.is_empty() || is_host, "host", || {
             "must be a name or an IP address, without a port".to_owned()

@@ -68,6 +68,7 @@ impl Config {
 /// strings with a unit; URLs have no query.
 #[must_use]
 pub fn public_json<C: Table>(config: &C) -> serde_json::Map<String, serde_json::Value> {
+    // A field is only reached through `&mut`, even to read it, so this works on a copy.
     let mut config = config.clone();
     C::sections()
         .iter()

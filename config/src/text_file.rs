@@ -16,7 +16,7 @@ use crate::foreign;
 /// When a setting is not in UTF-8, or the file belongs to a proxy whose settings Keyway cannot use.
 pub fn file_text(name: &str, bytes: &[u8]) -> Result<String, Problem> {
     let at = |line, column| Origin::File { name: name.to_owned(), line, column };
-    let bytes = utf8(bytes).ok_or_else(|| Problem {
+    let bytes = to_utf8(bytes).ok_or_else(|| Problem {
         origin: at(1, 1),
         text: "the file is not valid UTF-16: save it as UTF-8".to_owned(),
     })?;
@@ -42,7 +42,7 @@ pub(crate) fn is_ini(name: &str) -> bool {
 }
 
 /// Removes the byte order mark and converts UTF-16.
-fn utf8(bytes: &[u8]) -> Option<Vec<u8>> {
+fn to_utf8(bytes: &[u8]) -> Option<Vec<u8>> {
     let (rest, unit): (_, fn([u8; 2]) -> u16) = match bytes {
         [0xff, 0xfe, rest @ ..] => (rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => (rest, u16::from_be_bytes),
@@ -72,6 +72,7 @@ fn ends_in_comment(start: &str, is_ini: bool) -> bool {
         match (quote, letter) {
             (None, '#') if before.is_whitespace() || matches!(before, '"' | '\'') => return true,
             (None, '"' | '\'') => quote = Some(letter),
+            // In double quotes, a backslash escapes the next character, which may be a quote.
             (Some('"'), '\\') => drop(letters.next()),
             (Some(open), _) if open == letter => quote = None,
             _ => {}

@@ -51,7 +51,8 @@ impl Peer {
     /// When the text is not an address, or has several meanings.
     pub fn addr(self, text: &str) -> Result<String, AddrError> {
         let place = self.without_scheme(text)?;
-        // In `host 6379`, it would silently become a second server.
+        // A number alone is refused: in the list `host 6379`, it would silently become a second
+        // server.
         if is_number(place) {
             return Err(AddrError::OnlyPort { text: place.to_owned() });
         }
@@ -105,6 +106,7 @@ impl Peer {
     pub fn addrs(self, text: &str) -> Result<String, AddrError> {
         let mut items: Vec<&str> = addr_items(text).collect();
         let mut root = "";
+        // The usual port identifies the kind of peer.
         if self.port == Self::ZOOKEEPER.port
             && let Some(last) = items.last_mut()
         {
@@ -169,7 +171,8 @@ impl Peer {
             _ if is_ipv6(place) => format!("[{place}]:{}", self.port),
             Some(("", port)) => format!("{no_host}:{port}"),
             Some(_) => place.to_owned(),
-            // Such as `10.0.0.1.6379`.
+            // Numbers and dots that are no IP address, such as `10.0.0.1.6379`, are a typo and no
+            // host name. The empty text fails the check below.
             None if place.split('.').all(is_number) && place.parse::<Ipv4Addr>().is_err() => {
                 String::new()
             }

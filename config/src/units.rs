@@ -31,7 +31,8 @@ const TIME_UNITS: &[Unit] = &[
     (&["ms", "msec", "millis", "millisecond", "milliseconds"], 1_000_000),
     (&["us", "µs", "μs", "usec", "microsecond", "microseconds"], 1_000),
     (&["ns", "nanosecond", "nanoseconds"], 1),
-    // After the unit of 1, so never displayed: the tools of Codis cannot parse them.
+    // Formatting takes the first unit that divides a value, and `ns` divides all. So the following
+    // units are only parsed, never displayed: the tools of Codis could not read them.
     (&["d", "day", "days"], 24 * 3600 * SECOND),
     (&["w", "week", "weeks"], 7 * 24 * 3600 * SECOND),
 ];
@@ -94,6 +95,7 @@ fn nanoseconds(text: &str, bare: u128) -> Result<u128, &'static str> {
     loop {
         let (number, unit, next) = first_term(rest);
         let scale = match unit {
+            // Only a number that is the whole text may lack a unit.
             "" if rest.len() == text.len() && next.is_empty() => bare,
             "" if next.is_empty() => return Err("the last number has no unit, like `1h30m`"),
             "M" => return Err("`M` can be minutes or months, write `m` or `d`"),

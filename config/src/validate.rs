@@ -167,6 +167,7 @@ fn check_addresses(config: &mut Config, findings: &mut Findings) {
         findings
             .parse_addr("proxy_addr", &mut config.proxy_addr, |text| Peer::PROXY.listen_addr(text));
     }
+    // The same address for both means one port, with TLS. With port 0, each gets its own.
     if config.proxy_addr == config.tls_listen && !config.tls_listen.ends_with(":0") {
         config.proxy_addr.clear();
     }
@@ -221,7 +222,8 @@ fn check_process(config: &mut Config, findings: &mut Findings) {
     findings.require(delay >= Duration::from_millis(1), "dashboard_retry_delay", || {
         "must be at least 1ms".to_owned()
     });
-    // In Codis, 0 only selects another allocator.
+    // In Codis, 0 only selects another allocator, and does not mean "no memory". So it becomes the
+    // default.
     if config.proxy_max_offheap_size == 0 {
         config.proxy_max_offheap_size = Config::default().proxy_max_offheap_size;
     }
@@ -229,7 +231,7 @@ fn check_process(config: &mut Config, findings: &mut Findings) {
     findings.require(room >= ROOM_BYTES_MIN, "proxy_max_offheap_size", || {
         format!("must be at least {}", size_text(ROOM_BYTES_MIN))
     });
-    // The proxy could never accept such a request.
+    // A request has to fit in this memory, so the proxy could never accept one of the maximum size.
     if config.session_request_bytes_max > room {
         findings.warnings.push(Finding {
             key: "proxy_max_offheap_size",
@@ -284,8 +286,8 @@ fn check_backends(config: &mut Config, findings: &mut Findings) {
     ] {
         findings.require(number > 0, key, || "must be at least 1".to_owned());
     }
-    let is_sane = config.backend_number_databases <= DATABASES_MAX;
-    findings.require(is_sane, "backend_number_databases", || {
+    let is_within_limit = config.backend_number_databases <= DATABASES_MAX;
+    findings.require(is_within_limit, "backend_number_databases", || {
         format!("must be at most {DATABASES_MAX}")
     });
     for (key, time) in [

@@ -288,13 +288,16 @@ fn count(given: &Given<'_>) -> Result<usize, ValueError> {
 fn multiple<T: TryFrom<u128>>(given: &Given<'_>, unit: Duration) -> Result<T, ValueError> {
     let text = scalar(given, "an integer or a duration like \"10ms\"")?;
     parse_count(text).or_else(|_| {
-        // Rounded up, because 0 has a meaning of its own.
+        // The count is rounded up, so that a short duration does not become 0, which has a meaning
+        // of its own.
         let duration = parse_duration_in(text, unit).map_err(ValueError::Syntax)?;
         let count = duration.as_nanos().div_ceil(unit.as_nanos());
         T::try_from(count).map_err(|_| ValueError::TooLarge(text.to_owned()))
     })
 }
 
+/// A number of microseconds. A negative one is read first, because the parsers of counts and
+/// durations refuse a sign.
 fn microseconds(given: &Given<'_>) -> Result<i64, ValueError> {
     let negative = name(given).ok().and_then(|text| unquoted(text).parse().ok());
     let negative = negative.filter(|number| *number < 0);
@@ -328,7 +331,8 @@ fn joined(given: &Given<'_>) -> Result<String, ValueError> {
 fn users(given: &Given<'_>) -> Result<Users, ValueError> {
     let mut texts: Vec<String> = Vec::new();
     for text in list(given, list_items, "[\"alice:operator:password\"]")? {
-        // Commas also separate the parameters of a hash.
+        // Commas also separate the parameters of a hash, so the list has split it. A piece without
+        // a colon is no user, and is joined to the hash before it.
         match texts.last_mut().filter(|last| last.contains(HASH_PREFIX) && !text.contains(':')) {
             Some(last) => last.extend([",", text]),
             None => texts.push(text.to_owned()),

@@ -44,7 +44,8 @@ pub(crate) fn unquoted(text: &str) -> &str {
     within('"').or_else(|| within('\'')).map_or(text, str::trim)
 }
 
-/// Removes the brackets around a list. The first bracket can also belong to an IPv6 address.
+/// Removes the brackets around a list. They stay if the first one opens an IPv6 address, as in
+/// `[::1]:6379, [::2]`.
 fn without_brackets(text: &str) -> &str {
     let Some(inner) = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) else {
         return text;

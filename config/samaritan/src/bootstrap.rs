@@ -19,7 +19,7 @@ use crate::yaml;
 
 const LOG_LEVELS: Choices<LogLevel> = &[
     ("INFO", 0, LogLevel::Info),
-    // Samaritan only accepts this spelling.
+    // The misspelling is Samaritan's own, and the only name that it accepts for this level.
     ("WARING", 1, LogLevel::Warning),
     ("WARNING", 1, LogLevel::Warning),
     ("WARN", 1, LogLevel::Warning),
@@ -115,7 +115,7 @@ fn bootstrap(
     let [id, belong] = file.take("instance").map(instance).unwrap_or_default();
     let belong = given_belong.map(str::to_owned).or(belong);
     let source = file.take("dynamic_source_config");
-    let has_source = source.is_some() && belong.is_some();
+    let has_management_server = source.is_some() && belong.is_some();
     let discovery = source.and_then(|source| discovery(source, id, belong, has_discovery));
     let log_level = file.take("log").and_then(log_level).unwrap_or_default();
     let statsd = file.take("stats").map(sinks).unwrap_or_default();
@@ -127,7 +127,7 @@ fn bootstrap(
     let admin = admin.and_then(|admin| {
         admin.section(&["bind"]).require("bind", " with `ip` and `port`").and_then(address)
     });
-    let list = if has_source {
+    let list = if has_management_server {
         file.take("static_services")
     } else {
         Some(file.require("static_services", ": a list with at least one service")?)
@@ -138,10 +138,11 @@ fn bootstrap(
     for item in items {
         services.extend(service(item, &services));
     }
-    // If a service was refused, its error is the cause.
+    // A refused service is missing from `services`, too. It already has its own error, so this one
+    // is only added for an empty list, or if there is no other error.
     if let Some(list) = list
         && services.is_empty()
-        && !has_source
+        && !has_management_server
         && (is_empty || !list.has_errors())
     {
         list.refuse("must contain at least one service for `Redis` or `TCP`");

@@ -155,6 +155,7 @@ fn unquoted(literal: &[u8]) -> Result<Vec<u8>, PayloadError> {
         rest = after;
         match byte {
             _ if byte == *quote => return Err(PayloadError::Form),
+            // As in Go, a raw literal drops carriage returns.
             b'\r' if is_raw => {}
             b'\n' if !is_raw => return Err(PayloadError::Form),
             b'\\' if !is_raw => rest = unescape(rest, &mut bytes).ok_or(PayloadError::Escape)?,
@@ -194,7 +195,8 @@ fn number_at<N: TryFrom<u32>>(text: &[u8], count: usize, radix: u32) -> Option<(
     let (digits, rest) = text.split_at_checked(count)?;
     let mut number = 0;
     for digit in digits {
-        // Eight hexadecimal digits still fit.
+        // This cannot overflow: the longest escape has eight hexadecimal digits, which fit in a
+        // `u32`.
         number = number * radix + char::from(*digit).to_digit(radix)?;
     }
     Some((N::try_from(number).ok()?, rest))

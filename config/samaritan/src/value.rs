@@ -81,6 +81,7 @@ impl<'f> Value<'f> {
         Self { node, path, findings: self.findings }
     }
 
+    /// Reports that the value must be `what`, and returns `None` for the caller to pass on.
     fn expected<T>(&self, what: &str) -> Option<T> {
         self.refuse(&format!("must be {what}"));
         None
@@ -120,6 +121,8 @@ impl<'f> Value<'f> {
     /// A duration above zero.
     pub(crate) fn duration(&self) -> Option<Duration> {
         let text = self.scalar().unwrap_or_default();
+        // A number without a unit is refused here, so the unit for such numbers below is never
+        // used.
         if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
             return self.expected(&format!("a duration with a unit, such as `{text}s`"));
         }

@@ -70,13 +70,14 @@ struct Builder {
     open: Vec<Open>,
     /// The nodes with anchors, by the number of the anchor.
     anchors: BTreeMap<usize, Node>,
-    nodes: usize,
+    node_count: usize,
     root: Option<Node>,
 }
 
 /// Reads the document. An empty one is [`Content::Null`].
 pub(crate) fn parse(text: &str) -> Result<Node, Problem> {
-    let mut builder = Builder { open: Vec::new(), anchors: BTreeMap::new(), nodes: 0, root: None };
+    let mut builder =
+        Builder { open: Vec::new(), anchors: BTreeMap::new(), node_count: 0, root: None };
     let mut parser = Parser::new_from_str(text);
     while let Some(event) = parser.next_event() {
         let (event, span) =
@@ -99,6 +100,8 @@ impl Builder {
                 self.close(Node { at, content }, anchor, 1)
             }
             Event::Alias(anchor) => {
+                // An anchor is only stored when its node is complete. So an alias that finds none
+                // stands within that node.
                 let Some(known) = self.anchors.get(&anchor) else {
                     return Err(at.problem("an anchor cannot contain itself"));
                 };
@@ -139,10 +142,11 @@ impl Builder {
 
     /// Adds a complete node to the list or mapping that contains it.
     fn close(&mut self, node: Node, anchor: usize, size: usize) -> Result<(), Problem> {
-        self.nodes += size;
-        if self.nodes > NODES_MAX {
+        self.node_count += size;
+        if self.node_count > NODES_MAX {
             return Err(node.at.problem(format!("more than {NODES_MAX} values")));
         }
+        // The parser numbers anchors from 1, and 0 means that the node has none.
         if anchor > 0 {
             self.anchors.insert(anchor, node.clone());
         }

@@ -48,6 +48,7 @@ impl AnySettings {
         let count = |is_known: fn(&str) -> bool| {
             table.keys().filter(|key| is_known(&setting_name(key))).count()
         };
+        // The file belongs to the program that knows more of its names.
         match count(is_setting::<DashboardConfig>).cmp(&count(is_setting::<Config>)) {
             Ordering::Greater if !table.contains_key("servers") => as_dashboard(),
             // Some values only fit a dashboard, such as `filesystem`.
@@ -75,6 +76,7 @@ impl Loader {
     /// Lets the settings lack `proxy_id`, which RebornDB passes on the command line.
     pub fn expect_id_flag(&mut self) {
         if self.config.topology.is_in_coordinator() && self.config.proxy_id.is_empty() {
+            // A placeholder, so that the validation does not refuse the missing id.
             self.flag("--id", "proxy_id", "unknown");
             let text =
                 "`proxy_id` is not set, so the proxy must be started with `--id NAME`".to_owned();

@@ -39,12 +39,15 @@ pub struct ServeLoader {
     dashboard: Loader<DashboardConfig>,
 }
 
+/// Whether a name is for the dashboard. Its addresses and its directory must differ from those of
+/// the proxy, so these shared names only apply to the proxy.
 fn is_for_dashboard(name: &str) -> bool {
     is_setting::<DashboardConfig>(name)
         && !matches!(name, "admin_addr" | "host_admin" | "state_dir")
 }
 
-/// The loader of the proxy also reports unknown names.
+/// Whether a name is for the proxy. This includes the names that no table knows, so that exactly
+/// one loader reports them. The coordinator only belongs to the dashboard.
 fn is_for_proxy(name: &str) -> bool {
     let is_of_others = is_setting::<ServeConfig>(name) || is_setting::<DashboardConfig>(name);
     (is_setting::<Config>(name) || !is_of_others)
@@ -84,15 +87,15 @@ impl ServeLoader {
         let proxy = Config { proxy_max_clients: CLIENTS_DEFAULT, ..Config::default() };
         Self {
             plain: Loader {
-                takes: Some(is_setting::<ServeConfig>),
+                accepts_name: Some(is_setting::<ServeConfig>),
                 ..Loader::new().reading_secrets(read)
             },
             proxy: Loader {
-                takes: Some(is_for_proxy),
+                accepts_name: Some(is_for_proxy),
                 ..Loader::from_config(proxy).reading_secrets(read)
             },
             dashboard: Loader {
-                takes: Some(is_for_dashboard),
+                accepts_name: Some(is_for_dashboard),
                 ..Loader::from_config(dashboard).reading_secrets(read)
             },
         }
@@ -125,6 +128,8 @@ impl ServeLoader {
         };
         self.plain.environment(chosen(is_setting::<ServeConfig>));
         self.proxy.environment(chosen(is_for_proxy));
+        // The dashboard reads both prefixes, its own last. KEYWAY_DASHBOARD_LISTEN is left out,
+        // because it is the plain setting `dashboard_listen`.
         self.dashboard.variables(Config::PREFIX, chosen(is_for_dashboard));
         self.dashboard.environment(chosen(|name| name != "dashboard_listen"));
     }
@@ -200,7 +205,8 @@ fn use_tls(peers: &str, proxy: &mut Loader, dashboard: &mut Loader<DashboardConf
         "admin" => "admin_tls",
         _ => {
             let config = &mut proxy.config;
-            // With `tls_listen`, the operator has chosen a second port.
+            // `clients`: the port for clients becomes the port with TLS. But if `tls_listen` is
+            // set, the operator has chosen a second port, and both stay.
             if config.tls_listen.is_empty()
                 && let Ok(addr) = Peer::PROXY.listen_addr(&config.proxy_addr)
             {

@@ -19,6 +19,7 @@ pub struct Discovery {
 /// Reads the section `instance`, and returns its `id` and `belong`.
 pub(super) fn instance(value: Value<'_>) -> [Option<String>; 2] {
     let mut instance = value.section(&["id", "version", "belong"]);
+    // `version` has no effect. It is only read so that a wrong type is reported.
     let [id, _, belong] = ["id", "version", "belong"]
         .map(|name| instance.take(name).and_then(|value| value.text()).map(str::to_owned));
     [id, belong]

@@ -68,7 +68,7 @@ fn exchanges(value: Value<'_>) -> Option<Checker> {
 }
 
 fn payload(value: &Value<'_>) -> Option<Payload> {
-    // Tools for base64 break long lines.
+    // Tools for base64 break long lines, so line breaks are removed before decoding.
     let Ok(literal) = STANDARD.decode(value.text()?.replace(['\r', '\n'], "")) else {
         value.refuse(
             r#"must be base64 of a text in quotes: `printf %s '"PING\r\n"' | base64` prints one"#,

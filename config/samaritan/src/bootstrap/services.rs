@@ -67,6 +67,7 @@ pub(super) fn service(value: Value<'_>, earlier: &[Service]) -> Option<Service> 
 fn endpoint(value: Value<'_>) -> Option<Endpoint> {
     let mut endpoint = value.section(&["address", "state", "type"]);
     if let Some(state) = endpoint.take("state") {
+        // The value is not used. The call only reports an invalid one.
         state.choice(STATES);
         state.warn("has no effect, as in Samaritan: remove it");
     }
@@ -92,6 +93,7 @@ fn config(value: Value<'_>, earlier: &[Service]) -> Option<ServiceConfig> {
     ]);
     let given = config.require("protocol", ": `Redis` or `TCP`");
     let protocol = given.as_ref().and_then(|protocol| protocol.choice(PROTOCOLS));
+    // `Some(None)` is a valid protocol for which no service starts: see `PROTOCOLS`.
     if let (Some(given), Some(None)) = (&given, protocol) {
         given.warn(
             "starts no service, as in Samaritan: use `TCP`, with a `mysql_checker` in \
