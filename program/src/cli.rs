@@ -98,7 +98,9 @@ impl Cli {
             let is_flag = |name| admin.value_source(name) == Some(ValueSource::CommandLine);
             args.is_config_inherited = !is_flag("config");
             if let AdminCommand::Product(command) = &args.command {
-                // The commands for proxies have an argument of the same name.
+                // Only an explicit `--proxy` without `--dashboard` names a proxy here. The
+                // subcommands of `proxies` have their own argument `proxy`, whose value clap also
+                // puts into this global one, so it is cleared for them, too.
                 if !is_flag("proxy")
                     || is_flag("dashboard")
                     || matches!(command, ProductCommand::Proxies { .. })

@@ -4,7 +4,8 @@
 //! HTTP server (crate `web`) ──► DashboardActor ──► coordinator, proxies, servers
 //! ```
 //!
-//! SIGTERM, SIGINT and the `shutdown` of Codis' API stop it. Another dashboard then leads at once.
+//! SIGTERM, SIGINT and the `shutdown` of Codis' API stop it. It resigns first, so another dashboard
+//! can lead at once.
 
 use std::net::SocketAddr;
 use std::path::Path;

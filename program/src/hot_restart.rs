@@ -25,7 +25,7 @@
 //! * [`new`]: the side of the process that replaces it;
 //! * [`link`]: the messages, and [`mod@format`]: their version;
 //! * [`progress`]: whether this process can be replaced now;
-//! * [`sets`]: changes of the in-sync sets, which do not end the old process;
+//! * [`sets`]: changes of the in-sync sets, which are passed on and do not end the old process;
 //! * [`samaritan_services`]: the hot restart of a process with several services;
 //! * [`spawn`]: starts a new process on SIGUSR2, with [`detach`].
 

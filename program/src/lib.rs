@@ -73,6 +73,7 @@ fn arguments(mut arguments: Vec<OsString>) -> Vec<OsString> {
     }
     let name = arguments.first().and_then(|program| Path::new(program).file_name());
     let replaced = name.and_then(|name| REPLACED.iter().find(|(known, _)| name == *known));
+    // `--version` is a flag of the program, so no command is inserted before it.
     if let Some((_, command)) = replaced
         && arguments.get(1).is_none_or(|first| first != "--version")
     {

@@ -221,8 +221,8 @@ async fn run_to_end(
         }
     };
     // A process with several proxies may continue without this one.
-    let is_shared = matches!(replacement, Some(Replacement::Host(_)));
-    let request = if is_shared { "stopped by the process" } else { "admin request" };
+    let shares_process = matches!(replacement, Some(Replacement::Host(_)));
+    let request = if shares_process { "stopped by the process" } else { "admin request" };
     let replaced = async {
         match replacement {
             Some(replacement) => replacement.successor().await,
@@ -237,7 +237,7 @@ async fn run_to_end(
     };
     shared.lifecycle.stop();
     progress.set_stopped();
-    if successor.is_none() && !is_shared {
+    if successor.is_none() && !shares_process {
         notify(STOPPING, log);
     }
     match successor {
@@ -247,6 +247,7 @@ async fn run_to_end(
     let deadline = shared.settings.config.shutdown_timeout;
     let is_replaced = successor.is_some();
     let again = async {
+        // No signal has caused this stop, so the first one that arrives is not yet a second one.
         if is_replaced {
             signals.next().await;
         }
@@ -312,7 +313,8 @@ async fn choose_slots(
     let takes_over = replaces || host.is_some_and(SharedHost::takes_over_from_process);
     let mut backends = primaries(&start.table);
     if takes_over && backends.is_empty() {
-        // The nodes of a cluster may have refused to return its slots.
+        // The nodes of a cluster may have refused to return its slots because of a wrong password.
+        // They are probed instead, so that `check_password` notices this.
         backends.extend(settings.config.cluster.iter().filter_map(|node| node.addr.parse().ok()));
     }
     let backends = probe_and_log(settings, backends, log).await;
@@ -460,7 +462,8 @@ fn warn_about_open_access(
         return;
     }
     if is_managed && !config.topology.is_in_coordinator() {
-        // A codis-dashboard cannot use `admin_auth`.
+        // A codis-dashboard cannot log in with `admin_auth`, so the advice names the shared
+        // password of the servers instead.
         warn!(log, "the admin api has no password: let a firewall allow only the dashboard and \
             operators, or set the same `{}` for servers, proxies and the dashboard",
             config::setting_names().server_password; "admin" => %admin_addr);
@@ -483,7 +486,8 @@ pub(crate) fn log_panics(log: Logger) {
     let default = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         crit!(log, "panic, the process ends"; "panic" => %panic);
-        // The thread of the log may not have time to write the line.
+        // The process may abort before the thread of the log has written the line. So the default
+        // hook also prints the panic to standard error.
         default(panic);
     }));
 }

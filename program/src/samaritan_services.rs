@@ -102,7 +102,8 @@ async fn management_server(discovery: &Discovery, admin_port: u16) -> Management
     ManagementServer { endpoint, id, version: env!("CARGO_PKG_VERSION").to_owned(), belong }
 }
 
-/// The address with which this machine reaches a server. Nothing is sent.
+/// The address with which this machine reaches a server. Connecting a UDP socket only chooses the
+/// route and the local address, so nothing is sent.
 async fn local_ip(server: &str) -> std::io::Result<IpAddr> {
     let socket = UdpSocket::bind("[::]:0").await;
     let socket = match socket {

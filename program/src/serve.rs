@@ -58,6 +58,8 @@ pub(crate) fn run(
                 checks::before_hot_restart(&store).await?
             }
             None => {
+                // Each socket is closed again at once. This only makes a taken port fail the start
+                // before the dashboard creates or moves the product.
                 for (what, addr) in [
                     ("clients", served.proxy.listen_addr()),
                     ("the admin api", &served.proxy.admin_addr),

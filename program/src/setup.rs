@@ -1,5 +1,8 @@
 //! `keyway setup`: writes the files for several machines, and prints or executes the steps that install them.
 //!
+//! A *site* is the set of machines that one directory describes, and its *record* is `site.toml`.
+//! A *task* is one change of the site, such as a new machine, with the steps that carry it out.
+//!
 //! ```text
 //! site.toml + arguments ──► Site ──► Update of the files ──► Plan ──► printed, or executed by `--run`
 //! ```

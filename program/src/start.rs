@@ -156,7 +156,8 @@ impl Start {
         let dir = place.path().unwrap_or(Path::new(""));
         let servers = primaries(&given);
         let joined = place.path().map(read_joined).transpose()?.flatten();
-        // The process that this one replaces has the current slots, and passes its registration on.
+        // In a hot restart, the saved slots do not matter: the old process has the current ones,
+        // and passes its registration on. So only other starts are refused.
         if source != Source::Dashboard
             && !replaces
             && let Some(joined) = &joined
@@ -199,6 +200,7 @@ impl Start {
                 "backend" => %addr
             );
         }
+        // Only the search for stray keys, which runs later at a first start, can set this to false.
         let is_checked = true;
         Ok(Self {
             table,

@@ -94,7 +94,7 @@ impl State {
     }
 
     fn new(dir: StateDir) -> Self {
-        // The start reports a damaged file.
+        // An error is ignored here, because the start reads the file again and reports it.
         let is_managed = read_joined(dir.path())
             .ok()
             .flatten()
@@ -133,7 +133,8 @@ impl State {
         let text = file_text(table)?;
         keep_older_format(&self.slots_file())?;
         keep_older_format(&self.dir.file(FIRST_SLOTS_FILE))?;
-        // ORDER: without current slots, the first ones have no effect.
+        // ORDER: the current slots are removed first, and written last. Without them, the first
+        // ones have no effect, so after a crash in between, the next start is a first start again.
         state_file::remove(&self.slots_file())?;
         state_file::replace(&self.dir.file(FIRST_SLOTS_FILE), &text)?;
         if is_current {
@@ -212,11 +213,11 @@ impl State {
 
     fn write_slots(&self) -> SaveSlots {
         let path = self.slots_file();
-        let saved = Mutex::new(0);
+        let saved_epoch = Mutex::new(0);
         Arc::new(move |table| {
-            let mut saved = saved.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut saved_epoch = saved_epoch.lock().unwrap_or_else(PoisonError::into_inner);
             // A newer table is already saved.
-            if table.epoch() <= *saved {
+            if table.epoch() <= *saved_epoch {
                 return Ok(());
             }
             let text = file_text(table)?;
@@ -224,12 +225,14 @@ impl State {
                 StateError::Io { error, .. } => error,
                 error => std::io::Error::other(error),
             };
-            if *saved == 0 {
+            // Only the first write of this process can replace a file of an older version.
+            if *saved_epoch == 0 {
                 keep_older_format(&path).map_err(io)?;
             }
             state_file::replace(&path, &text).map_err(io)?;
-            *saved = table.epoch();
-            // Reserve the space for the end of the lock, or refuse to lock the slots.
+            *saved_epoch = table.epoch();
+            // The end of the lock needs another write, which a full disk must not prevent. So its
+            // space is reserved now. If that fails, the slots are not locked.
             if table.locks().iter().any(|lock| lock.state == LockState::Locked) {
                 state_file::reserve(&path, text.len() + GROWTH_BYTES_MAX).map_err(io)?;
             }

@@ -28,6 +28,7 @@ pub(crate) async fn choose_dashboard(addrs: &[String]) -> Option<String> {
     while let Some(answer) = questions.join_next().await {
         match answer {
             Ok(Ok((addr, true))) => return Some(addr),
+            // A dashboard that answers with an error is still better than one that is silent.
             Ok(Ok((addr, false))) => chosen = Some(addr),
             _ => {}
         }

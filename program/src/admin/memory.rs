@@ -56,6 +56,7 @@ pub(crate) fn tables(report: &MemoryReport, only: Option<u16>, has_colours: bool
         let (size, keys) = outer.fold((usage.bytes, usage.keys), |(size, keys), part| {
             (size.saturating_sub(part.bytes), keys.saturating_sub(part.keys))
         });
+        // What the listed parts leave over gets a row if it is more than 0.1% of the memory.
         rows.extend((size > usage.bytes / 1000).then(|| row(size, keys, &["(others)"])));
         table(&sums, &[title], rows)
     };

@@ -228,6 +228,7 @@ pub(super) fn bytes(bytes: u64) -> String {
     match bytes {
         0..1024 => format!("{bytes} B"),
         1024..0x10_0000 => format!("{} KB", bytes >> 10),
+        // Dividing the remainder, 0 to 1023, by 103 gives one decimal digit, rounded down.
         0x10_0000..0x4000_0000 => format!("{}.{} MB", bytes >> 20, ((bytes >> 10) % 1024) / 103),
         _ => format!("{}.{} GB", bytes >> 30, ((bytes >> 20) % 1024) / 103),
     }

@@ -111,6 +111,7 @@ fn problems(report: &ProductReport, has_colours: bool) -> String {
         }
     }
     lines.extend(all.into_values().map(|(kind, text, mark)| line(kind, text, mark)));
+    // `migration_status` clears the warnings. Their kinds are then left out here as well.
     let is_shown = |one: &&ProblemReport| !one.is_warning || !report.warnings.is_empty();
     let kinds = BTreeSet::from_iter(report.details.iter().filter(is_shown).map(|one| &*one.kind));
     let manual = (!kinds.is_empty()).then(|| {

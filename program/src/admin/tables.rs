@@ -33,6 +33,7 @@ pub(crate) fn model(model: &Model, has_colours: bool) -> String {
 /// The statistics of a proxy and its commands, sorted by calls.
 pub(crate) fn stats(stats: &Stats, has_colours: bool) -> String {
     let number = |name, value: u64| line(name, &value.to_string());
+    // The field keeps its name from the API of Codis, which is written in Go.
     let threads = stats.runtime.map(|runtime| runtime.num_goroutines.to_string());
     let rows = [
         vec![head("state"), state(stats)],

@@ -197,7 +197,7 @@ impl AdminCommand {
                 command,
                 None | Some(
                     SlotsCommand::Move(_)
-                        // Only the moves of proxies have ids.
+                        // Only the moves of proxies have ids, so a command with one is for a proxy.
                         | SlotsCommand::Status { id: None }
                         | SlotsCommand::Pause { id: None }
                         | SlotsCommand::Resume { id: None, .. }

@@ -78,6 +78,7 @@ fn by_task(admin: Command) -> Command {
     let general =
         |arg: Arg| if arg.is_global_set() { arg.help_heading(GENERAL_OPTIONS) } else { arg };
     let admin = admin.mut_args(general);
+    // Each subcommand gets hidden copies of the general options, so its help does not repeat them.
     let hidden: Vec<Arg> = admin.get_arguments().map(|arg| arg.clone().hide(true)).collect();
     let template = template(&admin);
     let examples = admin.get_after_help().cloned().unwrap_or_default();

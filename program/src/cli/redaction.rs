@@ -14,7 +14,8 @@ pub(crate) fn without_passwords(mut error: clap::Error) -> clap::Error {
         _ => ContextKind::InvalidValue,
     };
     if let Some(ContextValue::String(given)) = error.get(kind) {
-        // A parser that quotes its whole input has found it harmless.
+        // Our parsers never quote a password. So if the cause contains the whole input, the input
+        // is harmless, and stays.
         let is_quoted = error.source().is_some_and(|cause| cause.to_string().contains(given));
         if !is_quoted && given.contains([':', '=', '@']) {
             let shown = quotable(given).into_owned();

@@ -95,6 +95,7 @@ pub(crate) fn translated(arguments: &[OsString]) -> Option<Vec<OsString>> {
     }
     let mut translated = vec![program.clone(), "proxy".into(), "--as-samaritan".into()];
     for flag in flags {
+        // clap needs two dashes: `-config` becomes `--config`.
         let mut word = OsString::from(if has_one_dash(flag) { "-" } else { "" });
         word.push(flag);
         translated.push(word);

@@ -79,6 +79,7 @@ pub(crate) fn read_from(name: &str, input: impl Read) -> Result<String, Failure>
     let mut bytes = Vec::new();
     let mut input = input.take(FILE_BYTES_MAX + 1);
     input.read_to_end(&mut bytes).with_context(|| format!("read `{name}`"))?;
+    // The limit is one byte above the maximum, so reaching it means that the file is too large.
     if input.limit() == 0 {
         let error =
             anyhow!("`{name}` is larger than {FILE_BYTES_MAX} bytes: is it a settings file?");
@@ -94,7 +95,7 @@ pub(crate) fn read_secret(path: &str) -> Result<String, String> {
         Failure::Usage(_) | Failure::Status(_) => format!("read `{path}`"),
     })?;
     match text.trim_end_matches(['\r', '\n']) {
-        // An empty secret would mean "no password".
+        // An empty secret would mean "no password", and silently remove the protection.
         "" => Err(format!("`{path}` is empty")),
         secret => Ok(secret.to_owned()),
     }

@@ -182,6 +182,7 @@ impl SetupArgs {
                 continue;
             }
             for value in matches.indices_of(option).into_iter().flatten() {
+                // One or two hosts right after the value were probably meant as further values.
                 let following = (value + 1..).take_while(|next| positions.contains(next)).count();
                 if (1..MACHINES_MIN).contains(&following) {
                     let place = positions.iter().position(|position| *position == value + 1)?;

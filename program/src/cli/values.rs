@@ -133,7 +133,8 @@ pub(super) fn slots(text: &str) -> Result<SlotSet, InvalidValue> {
         return SlotSet::parse(&format!("0-{}", KEY_SPACE.last_slot()), KEY_SPACE)
             .map_err(InvalidValue::new);
     }
-    // Word processors replace the hyphen.
+    // Word processors replace a hyphen by an en dash, so both are accepted, also with spaces around
+    // them.
     let ranges = text.split(['-', '–']).map(str::trim).collect::<Vec<_>>().join("-");
     SlotSet::parse(&config::list_items(&ranges).collect::<Vec<_>>().join(","), KEY_SPACE)
         .map_err(InvalidValue::new)

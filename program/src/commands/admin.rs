@@ -16,7 +16,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use self::target::{authenticate, manager};
+use self::target::{authenticate, executing_dashboard};
 use super::placement::{self, Owner};
 use super::product::{self, lookups};
 use crate::admin::client::{Client, Proxy};
@@ -89,10 +89,10 @@ async fn run_for_proxy(args: &AdminArgs, config: Option<Config>) -> Result<(), F
         (None, Some(config)) => config.admin_addr.clone(),
         (None, None) => Config::default().admin_addr,
     };
-    if let Some(dashboard) = manager(args, config.as_ref(), &addr).await? {
-        let is_asked = args.dashboard.is_empty() || !args.proxy.is_empty() || config.is_some();
+    if let Some(dashboard) = executing_dashboard(args, config.as_ref(), &addr).await? {
+        let uses_proxy = args.dashboard.is_empty() || !args.proxy.is_empty() || config.is_some();
         let proxy = async {
-            if is_asked { authenticate(&addr, args, config.as_ref()).await.ok() } else { None }
+            if uses_proxy { authenticate(&addr, args, config.as_ref()).await.ok() } else { None }
         };
         return run_on_dashboard(args, &dashboard, proxy).await;
     }
@@ -114,7 +114,7 @@ async fn run_for_proxy(args: &AdminArgs, config: Option<Config>) -> Result<(), F
     }
     let text = if matches!(args.command, AdminCommand::Model) {
         let body = Client::new(&addr).model().await?;
-        if args.json { body } else { shown(&args.command, &body, None, &addr, &[])? }
+        if args.json { body } else { response_text(&args.command, &body, None, &addr, &[])? }
     } else {
         let proxy = authenticate(&addr, args, config.as_ref()).await?;
         let body = request(&proxy, &args.command, slot_file.as_ref()).await?;
@@ -122,17 +122,20 @@ async fn run_for_proxy(args: &AdminArgs, config: Option<Config>) -> Result<(), F
             AdminCommand::Backends if args.json => backends_of::<Value>(&body)?.to_string(),
             AdminCommand::Slots { .. } if args.json => placement::slot_file(&proxy, body).await?,
             AdminCommand::Readiness => {
-                let own =
-                    if args.json { body } else { shown(&args.command, &body, None, &addr, &[])? };
+                let own = if args.json {
+                    body
+                } else {
+                    response_text(&args.command, &body, None, &addr, &[])?
+                };
                 placement::readiness_of_proxy(&proxy, super::slots::others(args), own, args.json)
                     .await?
             }
             _ if args.json => body,
             AdminCommand::Slots { .. } => {
                 let down = backends_down(&proxy).await;
-                shown(&args.command, &body, None, &addr, &down)?
+                response_text(&args.command, &body, None, &addr, &down)?
             }
-            _ => shown(&args.command, &body, slot_file.as_ref(), &addr, &[])?,
+            _ => response_text(&args.command, &body, slot_file.as_ref(), &addr, &[])?,
         }
     };
     let end = if text.ends_with('\n') { "" } else { "\n" };
@@ -288,7 +291,7 @@ async fn backends_down(proxy: &Proxy) -> Vec<String> {
 }
 
 /// The text for a response. `down` are the backends that are down.
-fn shown(
+fn response_text(
     command: &AdminCommand,
     body: &str,
     file: Option<&SlotFile>,
@@ -303,7 +306,8 @@ fn shown(
         AdminCommand::Stats => tables::stats(&read(body).with_context(context)?, has_colours),
         AdminCommand::Slots { .. } => {
             let parse = |key_space| parse_request("response", body.as_bytes(), key_space);
-            // A Redis Cluster has more slots.
+            // The response does not name its key space. If the slots do not fit the usual one, they
+            // are those of a Redis Cluster, which has more.
             let slots = parse(KEY_SPACE).or_else(|_| parse(KeySpace::Cluster));
             let slots = slots.with_context(context)?;
             tables::slots(&slots, down, has_colours)
@@ -325,6 +329,7 @@ fn shown(
         AdminCommand::Start => format!("{addr}: online"),
         AdminCommand::Shutdown => format!("{addr}: shutting down, finishing requests in flight"),
         AdminCommand::Loglevel { level } => format!("{addr}: log level set to {level}"),
+        // Only `Reset` gets here: the other two have their own output.
         AdminCommand::Reset | AdminCommand::Product(_) | AdminCommand::Placement { .. } => {
             format!("{addr}: statistics reset")
         }
@@ -364,7 +369,7 @@ impl SlotFile {
                      `--fillslots` instead"
                 );
             }
-            // A request is an array.
+            // A saved file is an object, but the request takes only the array of its slots.
             text = serde_json::to_string(&parse_file(&name, &text, KEY_SPACE)?)?;
         }
         let slots = parse_request(&name, text.as_bytes(), KEY_SPACE)?.len();

@@ -40,7 +40,7 @@ pub(super) async fn save(dashboard: &Client<'_>, file: &Path, is_json: bool) -> 
     }
     // A device must not be replaced by a file.
     ensure!(file.is_file() || !file.exists(), "`{}` is not a regular file", file.display());
-    // An earlier backup stays complete if this one fails.
+    // The file is replaced atomically, so an earlier backup stays complete if this one fails.
     state_file::replace(&std::path::absolute(file)?, format!("{backup}\n").as_bytes())?;
     Ok(if is_json {
         "\"OK\"".to_owned()

@@ -18,7 +18,8 @@ pub(crate) fn run(file: &Path, topology: Option<&str>, is_dashboard: bool) -> Re
     let name = if is_stdin { "<stdin>".to_owned() } else { file.display().to_string() };
     let text =
         if is_stdin { settings::read_from(&name, io::stdin()) } else { settings::read(file) };
-    // Every invalid file has the same exit status.
+    // A file that cannot be read gets exit status 1, like every other invalid file, and not the 2
+    // of invalid settings.
     let text = text.map_err(|failure| match failure {
         Failure::Settings(error) => Failure::Other(error),
         other => other,

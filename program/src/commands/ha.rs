@@ -38,7 +38,8 @@ pub(crate) fn run(args: &HaArgs) -> Result<(), Failure> {
             name = read_product_name(&dashboard, &log) => name,
             _ = signals.next() => return Ok(()),
         };
-        // codis-ha ignores the flag, so existing command lines may have any name.
+        // Another name is only a warning: codis-ha ignores the flag, so existing command lines may
+        // have any name.
         if args.product_name.as_ref().is_some_and(|expected| *expected != name) {
             warn!(log, "the dashboard has another product than --productName"; "product" => &name);
         }
@@ -68,7 +69,7 @@ pub(crate) fn run(args: &HaArgs) -> Result<(), Failure> {
 }
 
 fn start_log(args: &HaArgs) -> Result<Log, Failure> {
-    // The flags have the values of the settings of a dashboard.
+    // The flags accept the same values as the settings of a dashboard, so its loader parses them.
     let mut loader = Loader::<DashboardConfig>::new();
     for (flag, key, value) in [
         ("--log", "log_file", &args.logs.log),

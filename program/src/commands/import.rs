@@ -38,7 +38,7 @@ async fn read(args: &ImportArgs) -> Result<OldProduct> {
             .await;
     let store = store.with_context(|| format!("connect to ZooKeeper at {}", args.zookeeper))?;
     let product = read_old_product(&*store, &args.product_name).await;
-    // The session would end by itself.
+    // An error is ignored, because the session would also expire by itself.
     let _ = store.close().await;
     Ok(product?)
 }

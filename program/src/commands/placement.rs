@@ -256,10 +256,12 @@ async fn suggest(
         Ok(false)
     };
     if matches!(is_applied, Ok(true)) {
+        // The suggested rules are the current ones now, so their verdict is the current one.
         advice.current = advice.judgement.clone();
     }
     let text = placement::advice(&advice, matches!(is_applied, Ok(true)), has_colours());
     print(&if is_json { serde_json::to_string(&advice)? } else { text })?;
+    // A failed change is only reported now, so that the advice is printed in any case.
     is_applied?;
     match advice.judgement.verdict {
         UsageVerdict::Ready => Ok(()),
@@ -326,7 +328,8 @@ pub(super) async fn readiness_of_proxy(
     if let Some(clients) = &mut clients
         && super::slots::dashboard_of(proxy).await.is_some()
     {
-        // Only the dashboard knows which proxies take part.
+        // Only the dashboard knows which proxies belong to the product, so none of them is reported
+        // as a foreign client here.
         clients.retain(|client| !client.is_proxy);
     }
     if is_json {

@@ -175,6 +175,7 @@ async fn change(dashboard: &Client<'_>, command: &ProductCommand, is_json: bool)
     {
         dashboard.order(&Order::AllowEviction).await?;
     }
+    // `confirmation` is the flag that accepts a risk, and whether the user has given it.
     let is_confirmed = command.confirmation().is_some_and(|(_, is_given)| is_given);
     let body = dashboard.migration_order(&order, is_confirmed).await?;
     let mut is_queued = order.is_queued();
@@ -184,7 +185,7 @@ async fn change(dashboard: &Client<'_>, command: &ProductCommand, is_json: bool)
         progress::wait_drained(dashboard, *group).await?;
         is_queued = false;
     }
-    if has_second_step(command) {
+    if needs_sentinel_resync(command) {
         let resynced = dashboard.order(&Order::ResyncSentinels).await;
         resynced.context("the change is stored, but is not complete everywhere")?;
     }
@@ -206,7 +207,8 @@ async fn rebalance(
     allow: Allowed,
     is_json: bool,
 ) -> Result<String> {
-    // A plan counts running migrations as finished, but they can be cancelled.
+    // A plan counts running migrations as finished, but they can be cancelled. `--wait` promises
+    // the result, so it first lets them end.
     if waits {
         progress::wait_arrived(dashboard, &BTreeMap::new()).await?;
     }
@@ -256,8 +258,10 @@ fn described(command: &ProductCommand, order: &Order) -> String {
     text.replace(token, proxy.as_str())
 }
 
-/// Whether the Sentinels and the proxies have to accept the change, so that the user sees their errors.
-fn has_second_step(command: &ProductCommand) -> bool {
+/// Whether the command changes the list of Sentinels, and so must be followed by a resync. The
+/// resync is a request of its own, so that the user sees the errors of the Sentinels and the
+/// proxies.
+fn needs_sentinel_resync(command: &ProductCommand) -> bool {
     let ProductCommand::Sentinels { command } = command else { return false };
     !matches!(command, SentinelsCommand::Resync)
 }

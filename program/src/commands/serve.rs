@@ -68,7 +68,8 @@ fn load(args: &ServeArgs, text: &str) -> Result<Loaded<Served>, Failure> {
     {
         dashboard.state_dir = StatePath::Directory(path.join("product"));
     }
-    // With a path, the proxy saves its slots. They show that a store is lost, and can replace it.
+    // A proxy without given slots only saves them if its directory is configured, so the default
+    // path is made explicit. The saved slots show that a store is lost, and can replace it.
     let place = state_path::place(proxy, |name| std::env::var_os(name));
     proxy.state_dir = StatePath::Directory(
         place

@@ -164,10 +164,10 @@ async fn check_readiness(proxy: &Proxy, others: &[String], args: &MoveArgs) -> R
     let Ok(body) = proxy.page(READINESS_PATH, &[]).await else { return Ok(()) };
     let mut report: ReadinessReport =
         admin_api::from_json(&body).context("read the report about commands")?;
-    // The mover checks scripts, for all proxies.
+    // Scripts are left out here, because the mover checks them for all proxies.
     report.commands.retain(|command| !command.is_script);
-    let leaves = report.only_server.is_some_and(|server| server != args.to.to_string());
-    if !leaves || report.commands.is_empty() {
+    let leaves_only_server = report.only_server.is_some_and(|server| server != args.to.to_string());
+    if !leaves_only_server || report.commands.is_empty() {
         return Ok(());
     }
     show(&tables::readiness_table(&report.commands, io::stderr().is_terminal()));
@@ -301,6 +301,7 @@ async fn wait(proxy: &Proxy, args: &AdminArgs, id: u64) -> Result<(), Failure> {
                 let prints_line =
                     polls.is_multiple_of(POLLS_PER_LINE) || report.state != last_state;
                 if is_terminal {
+                    // The escape sequence erases the line, so each bar replaces the previous one.
                     show(&format!("\r\x1b[K{}", moves::bar(&report)));
                 } else if prints_line && !args.json {
                     show(&format!("{}\n", moves::line(&report)));

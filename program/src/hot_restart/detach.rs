@@ -49,6 +49,7 @@ impl Detached {
 
     /// Returns when the process has ended.
     pub(super) async fn ended(&mut self) {
+        // The process is no child, so it cannot be waited for. But its end closes the socket.
         let _ = tokio::io::copy(&mut self.socket, &mut tokio::io::sink()).await;
     }
 }
@@ -58,6 +59,7 @@ pub(crate) fn run_helper(command: &[OsString]) -> anyhow::Result<()> {
     let (program, arguments) = command.split_first().context("the program is missing")?;
     let child = Command::new(program).args(arguments).spawn();
     let child = child.with_context(|| format!("start `{}`", program.display()))?;
+    // The standard input is the socket to the process that has started the helper.
     rustix::io::write(io::stdin(), &child.id().to_le_bytes())?;
     Ok(())
 }

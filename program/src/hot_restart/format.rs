@@ -56,6 +56,8 @@ impl Format {
         struct Fields {
             format: Format,
         }
+        // A message is an object with the name of its variant as the only key. One without `format`
+        // does not parse here, and passes.
         let message: BTreeMap<String, Fields> = serde_json::from_slice(json).unwrap_or_default();
         let newer = message.into_values().find(|fields| fields.format > Self::NEWEST);
         newer.map_or(Ok(()), |fields| Err(NewerFormat(fields.format)))

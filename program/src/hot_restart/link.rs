@@ -77,6 +77,7 @@ impl Link {
 
     /// Waits until a message has arrived, or the other process has ended.
     pub(super) async fn ready(&self) {
+        // The byte is only peeked, so the message stays complete for `receive`.
         let peek = || Ok(recv(self.0.as_fd(), &mut [0; 1], RecvFlags::PEEK)?);
         let _ = self.0.async_io(Interest::READABLE, peek).await;
     }
@@ -145,6 +146,8 @@ impl Link {
         let json_len = numbers.next().unwrap_or(0);
         let data_len = numbers.next().unwrap_or(0);
         ensure!(json_len <= JSON_LEN_MAX, "a message is too long: {json_len} bytes");
+        // The kernel drops the descriptors that exceed the limit of open files, so fewer arrive
+        // than the header says.
         ensure!(numbers.next() == Some(descriptors.len()), "the limit of open files is reached");
         let json = self.read(json_len).await?;
         let data = self.read(data_len).await?.into();

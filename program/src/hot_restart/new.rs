@@ -179,15 +179,18 @@ impl OldProcess {
         if let Err(error) = link.send(&Request::Serving, b"", &[sets.as_fd()]).await {
             warn!(log, "the old process does not answer"; "error" => format!("{error:#}"));
         }
+        // The old process has its own descriptor now. With this one closed, its end closes the
+        // socket.
         drop(sets);
-        let asking = link.duplicate();
+        // `receiving` borrows the link, so `End` is sent through a second descriptor.
+        let end_link = link.duplicate();
         let clients = {
             // This future is never dropped early, because it must not be interrupted within a message.
             let mut receiving = std::pin::pin!(receive_clients(&mut link, || listener.clone()));
             tokio::select! {
                 received = &mut receiving => received,
                 Ok(()) = must_end => {
-                    ask_for_end(asking, &offer, &log).await;
+                    ask_for_end(end_link, &offer, &log).await;
                     match timeout(end_timeout, &mut receiving).await {
                         Ok(received) => received,
                         Err(_) => {
@@ -229,6 +232,8 @@ fn signals(shared: &Arc<Shared>) -> std::io::Result<(Predecessor, Signals)> {
     let (end, must_end) = oneshot::channel();
     let (ended, has_ended) = oneshot::channel();
     let sets = super::sets::start_sender(Arc::clone(shared))?;
+    // With durable writes, replies of the old process may still wait for replicas, so it gets more
+    // time before it is killed.
     let for_held_replies =
         shared.in_sync.is_on().then_some(shared.settings.config.shutdown_timeout);
     let end_timeout = END_TIMEOUT.saturating_add(for_held_replies.unwrap_or_default());
@@ -313,6 +318,7 @@ pub(super) async fn receive_clients(
         };
         let socket =
             received.descriptors.into_iter().next().context("a client without a socket")?;
+        // A subscriber is only counted when `Released` arrives.
         clients += usize::from(subscriber.is_none());
         listener().send(HandedClient { socket, state, unread: received.data, subscriber }).await?;
     }

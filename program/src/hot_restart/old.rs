@@ -121,12 +121,12 @@ impl Handed {
         if let Some(requests) = &requests {
             requests.set_nonblocking(true)?;
         }
-        let is_open = !config.topology.is_in_coordinator();
+        let is_port_open = !config.topology.is_in_coordinator();
         let others = others.tls.iter().map(AsFd::as_fd).chain(others.unix.iter().map(AsFd::as_fd));
         Ok(Self {
             requests,
             others: others.map(|socket| socket.try_clone_to_owned()).collect::<Result<_, _>>()?,
-            clients: is_open
+            clients: is_port_open
                 .then(|| clients.as_fd().try_clone_to_owned())
                 .transpose()?
                 .map(Into::into),
@@ -207,7 +207,8 @@ impl Replaceable {
         if !matches!(taken, Ok(true)) {
             self.thaw().await;
         } else if !self.shared.settings.config.cluster.is_empty() {
-            // The remaining clients need the current slots, and the new process does not wait for this one.
+            // With a Redis Cluster, this process goes on updating its slots for its remaining
+            // clients. Both processes may do so, because the nodes decide about the slots.
             let _ = self.topology.send(Thaw).await;
         }
         Ok(taken?.then_some((pid, format)))
@@ -264,7 +265,8 @@ impl Replaceable {
             joined: self.registration.joined(),
         };
         link.send(&Answer::Slots(taken.into()), &self.shared.scripts.encode(), &[]).await?;
-        // Without a time limit: the new process may serve clients with this table at any time.
+        // The timeout only warns. The new process may begin to serve clients with this table at any
+        // time, so this one must not give up and update its slots again.
         let mut received = std::pin::pin!(link.receive());
         let answer = match timeout(SERVING_TIMEOUT, &mut received).await {
             Ok(received) => received,
@@ -344,6 +346,7 @@ impl Replaceable {
             if !must_wait(&table) {
                 return Ok(table);
             }
+            // An update has arrived between the query and the freeze, so the wait begins again.
             self.topology.send(Thaw).await?;
         }
     }
@@ -440,7 +443,8 @@ impl Successor {
         done: impl Future<Output = ()>,
     ) -> anyhow::Result<Passed> {
         let mut done = std::pin::pin!(done);
-        let mut last = std::pin::pin!(sleep(Duration::MAX));
+        // This timer never fires until the new process asks for the end. Then it is reset.
+        let mut last_clients_end = std::pin::pin!(sleep(Duration::MAX));
         let mut passed = Passed::Done;
         let mut releases = Releases::new();
         loop {
@@ -449,10 +453,10 @@ impl Successor {
                 Some(client) = clients.recv() => self.pass(client, &mut releases).await?,
                 Some(released) = releases.join_next() => self.release(released?).await?,
                 () = &mut done => break,
-                () = &mut last => break,
+                () = &mut last_clients_end => break,
                 () = self.must_end(), if passed == Passed::Done => {
                     passed = Passed::MustEnd;
-                    last.as_mut().reset(Instant::now() + LAST_CLIENTS_TIMEOUT);
+                    last_clients_end.as_mut().reset(Instant::now() + LAST_CLIENTS_TIMEOUT);
                 }
             }
         }
@@ -495,6 +499,7 @@ impl Successor {
     /// Returns when the new process asks for the end, or has ended.
     async fn must_end(&self) {
         match self {
+            // After `Serving`, the only message is `End`, so it need not be read.
             Self::Process(link, _) => link.ready().await,
             Self::Proxy(_) => std::future::pending().await,
         }

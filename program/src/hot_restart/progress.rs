@@ -23,18 +23,20 @@ pub(super) enum Stage {
 
 #[derive(Debug, Default)]
 pub(super) struct State {
+    /// The process has started, and no clients are left in the one that it has replaced.
     is_alone: bool,
+    /// A new process prepares to replace this one.
     is_offering: bool,
     /// The last process that SIGUSR2 has started.
     spawned: Option<i32>,
     /// The final stage, once it is reached: `Replaced` or `Stopped`.
-    last: Option<Stage>,
+    final_stage: Option<Stage>,
 }
 
 impl State {
     pub(super) fn stage(&self) -> Stage {
         let is_ready = self.is_alone && !self.is_offering;
-        self.last.unwrap_or(if is_ready { Stage::Ready } else { Stage::Busy })
+        self.final_stage.unwrap_or(if is_ready { Stage::Ready } else { Stage::Busy })
     }
 }
 
@@ -61,12 +63,12 @@ impl Progress {
 
     /// Reports that a new process serves the clients.
     pub(super) fn set_replaced(&self, pid: i32) {
-        self.0.send_modify(|state| state.last = Some(Stage::Replaced(pid)));
+        self.0.send_modify(|state| state.final_stage = Some(Stage::Replaced(pid)));
     }
 
     /// Reports that the process ends. No effect if it was replaced.
     pub(crate) fn set_stopped(&self) {
-        self.0.send_modify(|state| state.last = state.last.or(Some(Stage::Stopped)));
+        self.0.send_modify(|state| state.final_stage = state.final_stage.or(Some(Stage::Stopped)));
     }
 
     /// Reports that SIGUSR2 has started a new process.

@@ -1,7 +1,8 @@
 //! Passes new in-sync sets to the old process, whose held replies may wait for a replica that has left (INVARIANT I-7).
 //!
-//! The sets have their own socket, which is sent with `Serving`. Earlier versions close it, and have to end instead. So a hot
-//! restart with such a version is refused while a replica stalls.
+//! The sets have their own socket, which is sent with `Serving`. An old process of an earlier
+//! version closes it. It cannot learn a new set, so it has to end when the set changes, and its
+//! held replies are lost. So a hot restart with such a version is refused while a replica stalls.
 //!
 //! Bounds: one message at a time, for [`CONFIRM_TIMEOUT`].
 

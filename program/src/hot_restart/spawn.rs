@@ -149,7 +149,8 @@ impl Spawner {
 }
 
 fn start(program: &Path) -> anyhow::Result<Detached> {
-    // Process 1 would become the parent of a new process that cannot replace it.
+    // Process 1 cannot be replaced, because its container ends with it. It would only refuse the
+    // new process, so none is started.
     ensure!(std::process::id() != 1, FIRST_PROCESS);
     let mut arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     if !arguments.iter().any(|argument| argument == "--replace") {

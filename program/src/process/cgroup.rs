@@ -18,7 +18,8 @@ fn lowest_limit(groups: &str, mount: &Path) -> Option<usize> {
             [_, "memory", path] => ("memory", "memory.limit_in_bytes", path),
             _ => continue,
         };
-        // A container may only see its own group, at the root of the mount.
+        // The limits of all parents apply, too. The root is included, because a container may only
+        // see its own group, and sees it there.
         for group in Path::new(path.trim_start_matches('/')).ancestors() {
             let text = fs::read_to_string(mount.join(folder).join(group).join(file));
             // Without a limit, the text is `max`.

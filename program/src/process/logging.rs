@@ -56,7 +56,9 @@ impl Drop for LogGuard {
     fn drop(&mut self) {
         let guard = self.0.take();
         let (is_done, done) = mpsc::sync_channel::<()>(0);
-        // Dropping an `AsyncGuard` waits without a limit. If no thread can be started, this thread does that.
+        // Dropping an `AsyncGuard` waits without a limit, so another thread does it. That thread
+        // then drops the sender, which ends the wait below. If no thread can be started, this
+        // thread drops both.
         let _ = thread::Builder::new().spawn(move || drop((guard, is_done)));
         let _ = done.recv_timeout(LAST_LINES_TIMEOUT);
     }
@@ -95,6 +97,7 @@ impl LevelHandle {
     /// Changes the level.
     pub(crate) fn set(&self, level: LogLevel) {
         let number = match level {
+            // The levels of slog begin at 1, so 0 admits none.
             LogLevel::None => 0,
             LogLevel::Error => Level::Error.as_usize(),
             LogLevel::Warn => Level::Warning.as_usize(),
@@ -134,7 +137,8 @@ impl<D: Drain> Drain for LevelGate<D> {
 
 /// Text with one line per record.
 fn term<D: Decorator + Send>(decorator: D) -> impl Drain<Ok = (), Err = slog::Never> + Send {
-    // Otherwise the first field, usually an address or an id, would be the last.
+    // By default, slog reverses the fields, so the first one, usually an address or an id, would be
+    // the last.
     FullFormat::new(EscapingDecorator(decorator)).use_original_order().build().ignore_res()
 }
 

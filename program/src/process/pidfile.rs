@@ -50,6 +50,8 @@ impl PidFile {
 
 impl PidFile {
     /// Replaces the file of the proxy that this process replaces.
+    ///
+    /// The old process still locks its file, so a new file is created under the same name.
     pub(crate) fn replace(path: &Path) -> anyhow::Result<Self> {
         match std::fs::remove_file(path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -62,7 +64,7 @@ impl PidFile {
 
 impl Drop for PidFile {
     fn drop(&mut self) {
-        // A newer proxy may have replaced the id.
+        // After a hot restart, the file has the id of the new process, and must stay.
         if std::fs::read_to_string(&self.path).is_ok_and(|pid| pid == self.pid) {
             // The file may already be removed.
             let _ = std::fs::remove_file(&self.path);

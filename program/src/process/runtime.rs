@@ -20,7 +20,8 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
 pub(crate) fn arbiter() -> std::io::Result<Arbiter> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     Ok(Arbiter::with_tokio_rt(move || {
-        // The guard would have to live as long as the thread.
+        // The thread must stay in its runtime until it ends (see the top of this file). No variable
+        // here lives that long, so the guard is never dropped.
         std::mem::forget(runtime.enter());
         runtime
     }))

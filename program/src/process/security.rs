@@ -14,7 +14,7 @@ use slog::{Logger, info, warn};
 
 use crate::process::output::Failure;
 
-/// The time between two checks of the files. A change needs two.
+/// The time between two checks of the files. A change is only used when two checks have seen it.
 const RELOAD_PERIOD: Duration = Duration::from_millis(500);
 
 /// What the files of the settings contain.

@@ -37,8 +37,8 @@ use crate::admin::dashboards::choose_dashboard;
 use crate::cli::ProxyArgs;
 use crate::hot_restart::Progress;
 
-/// Each refusal is an event of the dashboard, so the delay between attempts grows with each refusal, up to
-/// this factor.
+/// The dashboard records each refusal as an event. To keep these few, the delay between attempts
+/// grows with each refusal, up to one less than this factor.
 const DELAY_FACTOR_MAX: u32 = 5;
 
 /// While a proxy waits, its failed attempts are logged up to this number, and then only at its multiples.
@@ -171,8 +171,9 @@ impl<'a> Registrar<'a> {
         let mut factor = 1;
         loop {
             has_own_slots &= self.registration.joined().is_none();
-            let is_new = self.source.is_some() && (has_own_slots || !lifecycle.has_started());
-            if !is_new && !self.registration.is_forgotten() {
+            let needs_first_registration =
+                self.source.is_some() && (has_own_slots || !lifecycle.has_started());
+            if !needs_first_registration && !self.registration.is_forgotten() {
                 failures = 0;
                 factor = 1;
             } else if let Err(error) = self.register(failures).await {
@@ -191,13 +192,15 @@ impl<'a> Registrar<'a> {
                 );
                 factor = if is_refused { DELAY_FACTOR_MAX.min(factor + 1) } else { 1 };
                 failures = failures.saturating_add(1);
-                self.log_failure(&error, is_new, failures);
+                self.log_failure(&error, needs_first_registration, failures);
             } else {
                 has_own_slots = false;
                 failures = 0;
                 factor = 1;
             }
             let delay = self.shared.settings.config.dashboard_retry_delay;
+            // `factor` is 2 after the first refusal, which still gets the plain delay. Each further
+            // refusal adds one delay.
             sleep(delay.saturating_mul(factor.max(2) - 1)).await;
         }
     }
@@ -244,7 +247,8 @@ impl<'a> Registrar<'a> {
         let dashboard = self.dashboard(attempt).await?;
         let product_name = &self.shared.settings.config.product_name;
         bring_online(&dashboard, product_name, self.admin_addr, &self.password()).await?;
-        // The dashboard starts any proxy that it finds at this address.
+        // The dashboard starts any proxy that it finds at this address. So its success only proves
+        // something if this proxy is online now.
         anyhow::ensure!(
             self.shared.lifecycle.is_online(),
             "the dashboard at `{dashboard}` has started another proxy: `{}` is not the address of \
@@ -271,12 +275,14 @@ impl<'a> Registrar<'a> {
         passwords.first().copied().cloned().unwrap_or_default()
     }
 
-    fn log_failure(&self, error: &anyhow::Error, is_new: bool, attempt: u32) {
+    fn log_failure(&self, error: &anyhow::Error, needs_first_registration: bool, attempt: u32) {
         let error = format!("{error:#}");
-        if is_new && (attempt < LOGGED_ATTEMPTS || attempt.is_multiple_of(LOGGED_ATTEMPTS)) {
+        if needs_first_registration
+            && (attempt < LOGGED_ATTEMPTS || attempt.is_multiple_of(LOGGED_ATTEMPTS))
+        {
             warn!(self.log, "the dashboard has not put the proxy online yet"; "error" => error,
                 "attempt" => attempt);
-        } else if !is_new && attempt == 1 {
+        } else if !needs_first_registration && attempt == 1 {
             info!(
                 self.log,
                 "no dashboard queries the proxy: it keeps its slots, and tries to register again";

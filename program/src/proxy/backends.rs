@@ -107,6 +107,7 @@ pub(crate) async fn probe_and_log(
 fn warn_about_versions(probed: &[Probed], log: &Logger) {
     let mut examples = BTreeMap::new();
     for (addr, report) in probed {
+        // One example is kept for each server and version without its last number, such as 7.2.
         let Ok(ProbeReport { server, version, .. }) = report else { continue };
         let series = version.rsplit_once('.').map_or(&**version, |(series, _)| series);
         examples.entry((server, series)).or_insert_with(|| format!("{server} {version} on {addr}"));

@@ -72,10 +72,10 @@ fn compose(banner: &Banner<'_>) -> String {
     let mut text = String::new();
     let threads = if workers == 1 { "worker" } else { "workers" };
     let _ = writeln!(text, "\n  keyway {}  ·  {workers} {threads}\n", env!("CARGO_PKG_VERSION"));
-    let (client, others) = reachable(listen);
+    let (client, note) = reachable(listen);
     let _ = writeln!(
         text,
-        "  clients  {client}{others}    redis-cli{} -h {} -p {}",
+        "  clients  {client}{note}    redis-cli{} -h {} -p {}",
         if is_tls_only { " --tls" } else { "" },
         client.ip(),
         client.port()
@@ -83,8 +83,8 @@ fn compose(banner: &Banner<'_>) -> String {
     if let Some(lines) = product {
         return text + lines;
     }
-    let (admin, others) = reachable(admin);
-    let _ = writeln!(text, "  admin    {}{others}\n", admin_api::http::url_of(admin, "/"));
+    let (admin, note) = reachable(admin);
+    let _ = writeln!(text, "  admin    {}{note}\n", admin_api::http::url_of(admin, "/"));
     for (addr, report) in backends {
         let slots = table
             .assignments()

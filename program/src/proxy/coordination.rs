@@ -139,7 +139,8 @@ fn member(
         connect: connect_to_product(config),
         addr: advertised(&config.host_proxy, config.listen_addr(), shared.listen.port()),
         debug_var_addr: advertised(&config.host_admin, &config.admin_addr, admin.port()),
-        // `localhost` does not identify a machine.
+        // The advertised address only names this machine if it is built from the host name, and
+        // that is not `localhost`, which every machine has.
         is_own_host: config.host_proxy.is_empty() && !hostname.starts_with("localhost"),
         start_at: Rc::new(times::go_now),
         fail: Rc::new(move |text| {

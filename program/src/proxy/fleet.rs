@@ -29,7 +29,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for the renewal of a lease.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The reason why a proxy lacks a route.
+/// The reason for a refusal if a proxy answers 404, and so does not know the path of a request.
 const TOO_OLD: &str = "it runs an earlier version of Keyway, or Codis, and cannot take part in \
     the moves of this version: upgrade it first";
 
@@ -51,7 +51,8 @@ struct Product {
 struct HttpProxy {
     client: ProxyClient,
     name: String,
-    /// The xauth; `None`: it depends on the proxy's token.
+    /// The xauth, which authenticates requests to the admin API. `None`: it is computed from the
+    /// proxy's token before each request.
     xauth: Option<Secret>,
     product: Rc<Product>,
 }

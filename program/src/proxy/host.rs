@@ -130,7 +130,8 @@ pub(super) enum Replacement {
 }
 
 impl Replacement {
-    /// Reports to the host of several proxies that this one accepts clients.
+    /// How the proxy can be replaced. If it has a host of several proxies, this also reports to
+    /// that host that it accepts clients.
     pub(super) fn of(
         host: Option<SharedHost>,
         replaceable: Option<Replaceable>,

@@ -98,7 +98,8 @@ fn unix_listener(path: &Path, mode: u32, handed: &[OwnedFd]) -> anyhow::Result<U
             return Ok(UnixListener::from_std(listener)?);
         }
     }
-    // The file of an earlier process remains.
+    // A process leaves its socket file behind, which would make `bind` fail. The file is only
+    // removed if nobody listens on it any more.
     let is_socket = fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket());
     if is_socket
         && UnixStream::connect(path)
@@ -140,6 +141,7 @@ pub(crate) fn client_socket(
     if !config.topology.is_in_coordinator() {
         return Ok(listener.into());
     }
+    // A listening socket cannot stop listening, so it is replaced by one that is only bound.
     drop(listener);
     let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;

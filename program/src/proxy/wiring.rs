@@ -242,7 +242,8 @@ impl Proxy {
     }
 }
 
-/// Starts to accept clients, on the thread of the first worker (decision 1). TLS gets its own thread, which is added to `arbiters`.
+/// Starts to accept clients, on the thread of the first worker (decision 1). With TLS, the listener
+/// gets its own thread for the handshakes, which is added to `arbiters`.
 fn start_listener(
     shared: Arc<Shared>,
     supervisors: &[Addr<SupervisorActor>],
@@ -374,6 +375,8 @@ async fn go_online(online: Online, shared: &Arc<Shared>, mover: Option<Addr<Move
         Online::AfterMoves => {}
     }
     let shared = Arc::clone(shared);
+    // As a task of its own, this continues after the timeout below, and brings the proxy online
+    // later.
     let online = net::spawn(async move {
         if let Some(mover) = mover {
             let _ = mover.send(AwaitSlots).await;

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Environment variables and flags apply to all services, so they cannot set what only one service may have
-//! ([`OWN`]).
+//! ([`PER_SERVICE`]).
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -39,7 +39,7 @@ const SLOW_REQUEST_US: i64 = 50_000;
 type TextOf = fn(&Config) -> String;
 
 /// Settings that differ between the services.
-const OWN: [(&str, TextOf); 9] = [
+const PER_SERVICE: [(&str, TextOf); 9] = [
     ("proxy_addr", |config| config.proxy_addr.clone()),
     ("admin_addr", |config| config.admin_addr.clone()),
     ("host_proxy", |config| config.host_proxy.clone()),
@@ -118,6 +118,7 @@ pub(crate) fn load(args: &ProxyArgs, path: &Path) -> Result<Loaded, Failure> {
     if let (Some(discovery), Some(id)) = (&mut bootstrap.discovery, &args.settings.proxy_id) {
         discovery.id = Some(id.clone());
     }
+    // Here, this flag is the id for the management server (see above), and no setting of a service.
     let flags = args.settings.given().filter(|(_, key, _)| *key != "proxy_id");
     let flags = flags.map(|(flag, key, value)| (flag, key, value.to_owned()));
     let common = Common {
@@ -129,9 +130,10 @@ pub(crate) fn load(args: &ProxyArgs, path: &Path) -> Result<Loaded, Failure> {
     proxies.retain(|service| service.config.protocol == Protocol::Redis);
     let own = proxies.iter().map(|service| config_of(service, bootstrap.log_level, proxies.len()));
     let mut process = None;
+    // The settings of the process come last, so `process` has them after the loop.
     for own in own.chain([process_config(bootstrap.log_level)]) {
         let loaded = common.load(own.clone()).map_err(refused)?;
-        if let Some((name, _)) = OWN.iter().find(|(_, of)| of(&own) != of(&loaded.config)) {
+        if let Some((name, _)) = PER_SERVICE.iter().find(|(_, of)| of(&own) != of(&loaded.config)) {
             return Err(Failure::Usage(usage_error(&format!(
                 "the setting `{name}` differs between services: remove its flag or environment \
                  variable"
@@ -252,7 +254,8 @@ fn config_of(
             Some(compression) if compression.enable => Compression::Snappy,
             Some(_) => Compression::Read,
         },
-        // Samaritan only refuses commands while it compresses.
+        // Samaritan only refuses commands while it compresses. With the strict setting, a service
+        // that merely reads compressed values would refuse them, too.
         compression_strict: false,
         compression_threshold: option
             .compression

@@ -93,7 +93,7 @@ pub(super) struct Supervisor {
     threads: usize,
     /// The threads whose proxy has not started yet. Their entries may be gone.
     attempts: BTreeSet<u64>,
-    threads_total: u64,
+    last_thread_number: u64,
     is_stopping: bool,
     result: anyhow::Result<()>,
 }
@@ -125,7 +125,7 @@ impl Supervisor {
             ending_relays: Vec::new(),
             threads: 0,
             attempts: BTreeSet::new(),
-            threads_total: 0,
+            last_thread_number: 0,
             is_stopping: false,
             result: Ok(()),
         })
@@ -174,7 +174,8 @@ impl Supervisor {
                 () = retry => self.retry().await,
                 () = self.stop.notified() => self.stop_all(Ok(())),
                 _ = signals.next() => {
-                    // The proxies receive the signal, too. Without the entries, their sockets are closed.
+                    // The proxies receive the signal, too, and stop by themselves. The entries have
+                    // copies of their sockets, and are dropped so that the ports close.
                     self.begin_stop();
                     self.stop_relays(self.relay_shutdown_time());
                     self.entries.clear();
@@ -195,6 +196,7 @@ impl Supervisor {
     async fn finish_start(&mut self) -> anyhow::Result<()> {
         self.check_deadline()?;
         let Some(sockets) = &self.sockets else { return Ok(()) };
+        // `is_main` means that this has already run.
         if self.is_main || self.awaited().next().is_some() {
             return Ok(());
         }
@@ -218,7 +220,8 @@ impl Supervisor {
 
     /// Adds, changes and removes the services of the management server.
     async fn update(&mut self, services: Services) {
-        // A service with another protocol has nothing in common with the old one.
+        // A service with another protocol has nothing in common with the old one. So it counts as
+        // removed, and is added again below.
         let is_removed = |(name, entry): (&String, &Entry)| {
             let protocol = services.get(name).map(|service| service.config.protocol);
             (!entry.is_static && protocol != Some(entry.wanted.config.protocol))
@@ -372,7 +375,7 @@ impl Supervisor {
             return;
         }
         let Some(entry) = self.entries.get_mut(name) else { return };
-        if entry.retry_at.is_some() || entry.starting.is_some() || entry.is_up_to_date() {
+        if entry.retry_at.is_some() || entry.starting.is_some() || entry.update_in_place() {
             return;
         }
         if entry.wanted.config.protocol == Protocol::Tcp {
@@ -381,8 +384,8 @@ impl Supervisor {
             }
             return;
         }
-        self.threads_total += 1;
-        let thread = self.threads_total;
+        self.last_thread_number += 1;
+        let thread = self.last_thread_number;
         let events = self.sender.clone();
         let reporter = Reporter { service: name.to_owned(), thread, events };
         let services = self

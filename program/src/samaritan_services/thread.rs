@@ -85,7 +85,8 @@ pub(super) struct Reporter {
 impl Reporter {
     pub(super) fn send(&self, event: Event) {
         let from = From { service: self.service.clone(), thread: self.thread };
-        // BOUND: three events per thread.
+        // BOUND: three events per thread, one of each kind. The channel has room for those of all
+        // services.
         let _ = self.events.try_send((from, event));
     }
 }

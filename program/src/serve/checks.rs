@@ -87,7 +87,8 @@ pub(super) async fn first_servers(
     }
     let is_known =
         |addr: &String| has(&product, addr) || saved.iter().any(|server| server.as_str() == addr);
-    // A process that has begun with a hot restart has saved slots, but no list.
+    // A process that has begun with a hot restart has saved slots, but has written no list of
+    // servers. So saved slots without a list count as unchanged.
     let is_unchanged = last.as_ref().map_or(!saved.is_empty(), |last| *last == text);
     if is_new {
         let addrs: Vec<BackendAddr> =
@@ -154,6 +155,8 @@ async fn unshared_product(
         let mut addrs = BTreeSet::from_iter(
             product.groups().filter_map(|group| Some(&group.servers.first()?.addr)),
         );
+        // For a new product, the given servers are checked. An existing product in a coordinator
+        // needs no check, because other dashboards are expected on its servers.
         if addrs.is_empty() {
             addrs.extend(given);
         } else if has_coordinator {
@@ -220,6 +223,8 @@ async fn sampled_slots(served: &Served, addr: &BackendAddr) -> Option<BTreeSet<u
 fn unlikely_gap(slots: &BTreeSet<usize>) -> Option<std::ops::Range<usize>> {
     let starts = [0].into_iter().chain(slots.iter().map(|slot| slot + 1));
     let gaps = starts.zip(slots.iter().chain([&routing::SLOTS])).map(|(start, end)| start..*end);
+    // If keys are spread evenly, a gap is expected to have `gap.len() * slots.len() / SLOTS` of the
+    // used slots. With 20 expected, finding none is no chance.
     gaps.max_by_key(ExactSizeIterator::len)
         .filter(|gap| gap.len() * slots.len() >= 20 * routing::SLOTS)
 }

@@ -48,7 +48,8 @@ impl Child {
     pub(super) async fn start(&mut self, first_servers: Vec<String>) -> Result<()> {
         let (socket, other) = std::os::unix::net::UnixStream::pair()?;
         socket.set_nonblocking(true)?;
-        // In its own process group, the dashboard gets no Ctrl-C before the proxy has signed off.
+        // Ctrl-C goes to the whole process group. The dashboard gets its own group, because it must
+        // still run while the proxy signs off.
         let process = Command::new("/proc/self/exe")
             .arg0(CHILD_NAME)
             .args(std::env::args_os().skip(1))
@@ -59,6 +60,7 @@ impl Child {
             .context("start the dashboard")?;
         info!(self.log, "started the process of the dashboard"; "pid" => %process.id());
         let (_, socket) = self.running.insert((process, UnixStream::from_std(socket)?));
+        // The dashboard gets one line, and answers with one byte when it is ready.
         let line = serde_json::to_string(&Brief { first_servers, ..self.brief.clone() })? + "\n";
         socket.write_all(line.as_bytes()).await?;
         socket
@@ -105,6 +107,8 @@ impl Child {
         }
     }
 
+    /// Stops the dashboard: closing the socket asks it to end, and after [`STOP_TIMEOUT`] it is
+    /// killed.
     pub(super) async fn stop(&mut self) {
         if let Some((_, socket)) = &mut self.running {
             let _ = socket.shutdown().await;
@@ -112,6 +116,7 @@ impl Child {
         let _ = timeout(STOP_TIMEOUT, self.ended()).await;
         if let Some((mut process, _)) = self.running.take() {
             let _ = process.kill();
+            // The wait removes the zombie. It can block, so it gets a thread.
             std::thread::spawn(move || process.wait());
         }
     }

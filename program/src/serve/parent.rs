@@ -45,10 +45,12 @@ impl Parent {
         let _ = std::fs::write("/proc/self/comm", "keyway-dash");
         let brief =
             admin_api::from_json(&io::stdin().lines().next().context("the proxy has ended")??)?;
-        // A suspended process would not notice the end of its parent.
+        // A suspended process would not notice the end of its parent. SIGCONT resumes it then, and
+        // does nothing to a running one.
         set_parent_process_death_signal(Some(Signal::CONT))?;
         let (sender, ended) = oneshot::channel();
         std::thread::spawn(move || {
+            // This returns when the parent closes the socket, or ends.
             let _ = io::copy(&mut io::stdin(), &mut io::sink());
             let _ = sender.send(());
             kill_after_timeout();
@@ -62,6 +64,8 @@ impl Parent {
             _ = &mut self.ended => return Ok(()),
             created = create_product(dashboard, self.brief.first_servers) => created?,
         }
+        // The standard input is a socket to the parent, which waits for this byte as the sign that
+        // the dashboard is ready.
         rustix::io::write(io::stdin(), b"\n")?;
         let _ = self.ended.await;
         Ok(())

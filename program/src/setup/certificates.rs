@@ -70,6 +70,7 @@ pub(super) fn issue(
     let key = KeyPair::from_pem(&new_key.clone().map_or_else(stored_key, Ok)?);
     let key = key.context("read ca.key")?;
     let certificate = CertificateDer::from_pem_slice(site.authority.as_bytes())?;
+    // A certificate contains its public key byte for byte, so a search needs no parser.
     let public = key.der_bytes();
     ensure!(
         certificate.windows(public.len()).any(|part| part == public),
@@ -91,6 +92,7 @@ fn parameters(subject: &str, names: &[&Host], lifetime: Duration) -> Result<Cert
     let mut own = CertificateParams::new(Vec::from_iter(names.iter().map(ToString::to_string)))?;
     own.distinguished_name = DistinguishedName::new();
     own.distinguished_name.push(DnType::CommonName, subject);
+    // A serial number must be positive, so the highest bit is cleared.
     own.serial_number = Some((random()? >> 1).to_be_bytes().to_vec().into());
     let now = OffsetDateTime::now_utc();
     (own.not_before, own.not_after) = (now - CLOCK_MARGIN, now + lifetime);

@@ -21,6 +21,7 @@ const PACKAGE: &str = "keyway.deb";
 const PRIVATE_MODE: u32 = 0o700;
 
 const PACKAGE_BYTES_MAX: u64 = 1 << 30;
+/// A Debian package is an `ar` archive whose first member is `debian-binary`.
 const PACKAGE_START: &[u8] = b"!<arch>\ndebian-binary";
 
 /// The directory of a site, which no other `setup` can open meanwhile.
@@ -65,7 +66,8 @@ impl Directory {
     /// Reads the record of the site. Returns `None` for a new site.
     pub(super) fn site(&self) -> Result<Option<Site>> {
         let Some(bytes) = self.read(RECORD)? else {
-            // The first run stores its steps before the record.
+            // The first run stores its steps before the record. So after an interruption, a new
+            // site may already have that one file.
             let mut entries = fs::read_dir(&self.path)?;
             ensure!(
                 entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == PLAN)),

@@ -77,6 +77,7 @@ pub(super) fn inherited(
         let parsed = |all: &Files, path: &str| SettingsText::parse(syntax, all.get(path)?);
         // `None` stands for a file that its program cannot read.
         let mut all_edits = Vec::new();
+        // An edited file of an existing machine, from which the files of new machines are made.
         let mut model = None;
         for host in before.hosts() {
             let path = format!("{host}/{name}");
@@ -98,6 +99,8 @@ pub(super) fn inherited(
         }
 
         all_edits.dedup();
+        // After `dedup`, equal edits leave at most one entry. It must not be that of an unreadable
+        // file.
         let are_equal = matches!(all_edits[..], [] | [Some(_)]);
         ensure!(
             are_equal || new_hosts.is_empty() || is_confirmed,

@@ -235,7 +235,8 @@ fn further_secrets(site: &Site) -> String {
 }
 
 fn balancer(site: &Site, values: &Values) -> Result<String> {
-    // A name, or one of several addresses, may belong to another machine.
+    // A name, or one of several addresses, may belong to another machine, where HAProxy could not
+    // bind it. It then listens on all addresses.
     let bound = match &site.balancers[..] {
         [only] => only.listening().bracketed(),
         _ => "*".to_owned(),
@@ -245,7 +246,7 @@ fn balancer(site: &Site, values: &Values) -> Result<String> {
         // By default, HAProxy does not start if the name of one machine has gone with that machine.
         let lookup = if host.ip().is_none() { " init-addr libc,none" } else { "" };
         let addr = host.bracketed();
-        // HAProxy 2.6 ignores `tcp-ut` in the line `default-server`.
+        // HAProxy 2.6 ignores `tcp-ut` in the line `default-server`, so each server repeats it.
         writeln!(text, "    server machine{} {addr}:19000 tcp-ut 15s{lookup}", place + 1)?;
     }
     Ok(text)

@@ -56,7 +56,8 @@ impl FromStr for Host {
             }
             return Ok(Self(ip.to_string()));
         }
-        // Certificates have a name without the dot of the root.
+        // A fully qualified name may end with a dot. It is removed, because names in certificates
+        // have none.
         let text = text.strip_suffix('.').unwrap_or(text);
         let is_label = |label: &str| {
             label.starts_with(|first: char| first.is_ascii_alphanumeric())
@@ -64,6 +65,7 @@ impl FromStr for Host {
                     .chars()
                     .all(|character| character.is_ascii_alphanumeric() || character == '-')
         };
+        // A last label of digits alone would be a mistyped IP address, such as `10.0.1`.
         let last = text.rsplit('.').next().unwrap_or_default();
         let is_name = text.split('.').all(is_label)
             && last.contains(|character: char| !character.is_ascii_digit());

@@ -44,6 +44,7 @@ pub(super) fn adopt_edited(directory: &Directory, site: &mut Site) -> Result<()>
         let own = checksum(text.as_bytes());
         site.checksums.values().any(|known| known.contains(&own))
     };
+    // If one machine has an unedited file, the machines cannot share an edited password.
     if files.iter().any(is_unedited) {
         return Ok(());
     }

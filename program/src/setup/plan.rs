@@ -97,6 +97,7 @@ impl DirWord {
 
 fn digest_of(site: &Site) -> Result<String> {
     let mut site = site.clone();
+    // The checksums change while the files are written, which is after the plan is made.
     site.checksums.clear();
     Ok(checksum(toml::to_string(&site)?.as_bytes()))
 }

@@ -47,7 +47,8 @@ fn variables_in(text: &str) -> Result<String> {
     Ok(variables)
 }
 
-/// The file `backup.env` of a machine. The service has no home directory for a cache.
+/// The file `backup.env` of a machine. restic gets `--no-cache`, because the service has no home
+/// directory for a cache.
 pub(super) fn environment(variables: &str, product: &str) -> String {
     format!(
         "# Each backup is copied by restic. docs/operating/key-backups.md has the way back.\n\

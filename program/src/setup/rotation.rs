@@ -131,6 +131,7 @@ fn switch(site: &mut Site, mut rotation: Rotation) {
     }
     if rotation.authority.is_some() {
         site.earlier_authorities = Some(site.earlier_authorities.unwrap_or(0) + 1);
+        // Empty identities are issued again, with new keys and by the new authority.
         site.operator = Identity::default();
         for machine in &mut site.machines {
             machine.identity = Identity::default();

@@ -19,7 +19,8 @@ const ANSWER_BYTES_MAX: u64 = 100;
 const COLLISIONS_MAX: u32 = 20;
 const COLLISION_PAUSE: Duration = Duration::from_secs(3);
 
-/// In the commands, `keyway` is this program, whatever PATH has.
+/// A shell function that makes `keyway` in the commands this program, whatever PATH has. The shell
+/// gets the path of the program as `$0`.
 const OWN_PROGRAM: &str = r#"keyway() { "$0" "$@"; }"#;
 
 pub(super) struct Runner<'r> {
@@ -107,7 +108,8 @@ impl Runner<'_> {
         let may_collide = plan.is_running && command.starts_with("keyway admin");
         let mut repetitions_left = if may_collide { COLLISIONS_MAX } else { 0 };
         plan.is_running = true;
-        // The package is the same for each state of the site.
+        // Any command may change a machine, so the task can no longer be undone. Installing the
+        // package is the exception: it is the same for each state of the site.
         if !command.ends_with(" package") {
             plan.undo = None;
         }

@@ -74,6 +74,8 @@ impl SettingsText {
             other.spans_of(name).filter_map(|span| other.text.get(span)).collect();
         let mut replacement = lines.join("\n");
         let mut text = self.text.clone();
+        // Going backwards keeps the earlier spans valid. The last line gets the replacement, and
+        // `take` leaves an empty text for the others.
         for span in self.spans_of(name).rev() {
             text.replace_range(span, &std::mem::take(&mut replacement));
         }

@@ -229,6 +229,7 @@ impl Site {
         }
         if !args.balancer.is_empty() && args.balancer != self.balancers {
             self.balancers.clone_from(&args.balancer);
+            // The certificate of each machine names the balancers. Empty ones are issued again.
             self.machines.iter_mut().for_each(|machine| machine.identity.certificate.clear());
         }
         for text in &args.existing {
@@ -336,8 +337,9 @@ pub(super) fn login_of(text: &str, url: &BackendUrl) -> String {
     if !url.password.is_empty() {
         return text.to_owned();
     }
-    // Without a password in its URL, the server would get the password of the new servers, and refuse it. Its
-    // user `default` accepts any password.
+    // Without a password in its URL, the server would get the password of the new servers, and
+    // refuse it. So the URL gets a placeholder: the user `default` of a server without a password
+    // accepts any.
     let (scheme, place) = url.addr.split_once("://").unwrap_or(("redis", &url.addr));
     format!("{scheme}://default:unused@{place}")
 }

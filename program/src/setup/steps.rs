@@ -66,7 +66,8 @@ impl<'s> Steps<'s> {
 
     pub(super) fn of_new_site(mut self, task: &SiteTask) -> Vec<Step> {
         let site = self.site;
-        // A mistyped host shows before anything runs.
+        // The package is installed on all machines first, so that a mistyped host fails before any
+        // service runs.
         for host in site.hosts() {
             self.install_keyway(host);
         }
@@ -118,6 +119,7 @@ impl<'s> Steps<'s> {
                 self.add("Let writes wait for a replica, and take the first backup", commands);
             step.duty = Some(Duty::ProtectKeys);
         }
+        // All steps were added above. Only those whose duty is asked for stay.
         let is_due = |step: &Step| step.duty.as_ref().is_some_and(|duty| duties.contains(duty));
         let all = self.list.split_off(start);
         self.list.extend(all.into_iter().filter(is_due));
@@ -164,7 +166,8 @@ impl<'s> Steps<'s> {
         for old in &leaving {
             self.take_out(old);
         }
-        // The member of etcd comes first, because the others have none to spare until it runs.
+        // A machine that joins etcd comes first. Until its member runs, etcd could lose its
+        // majority if the installation of another machine disturbed a second one.
         let mut hosts: Vec<&Host> = site.hosts().collect();
         hosts.sort_by_key(|host| (!joins(host), !is_new(host)));
         for host in hosts {
@@ -217,7 +220,7 @@ impl<'s> Steps<'s> {
             if changing.server_password.is_some() {
                 commands.push(on_machine(host, "passwords"));
             }
-            // etcd only reads the authorities when it starts.
+            // etcd only reads the authorities when it starts, so it needs a restart.
             if changes_trust && site.has_member(host) {
                 commands.push(on_machine(host, "restart etcd"));
             }

@@ -98,7 +98,8 @@ impl Invocation<'_> {
         let Some(last) = last else { return self.change(site, None) };
         let is_same = (!self.names_task() || last.request == self.request(site))
             && (self.package.is_none() || last.uses_package);
-        // The flags of a repeated command were meant for the task before it.
+        // A repeated command still has the `--supersede` or `--done` with which it has begun this
+        // task. They were meant for the task before, and must not end this one.
         let is_repetition = options.run && is_same && last.next.is_some();
         if options.supersede && !is_repetition {
             return self.change(site, Some(last));
@@ -173,6 +174,7 @@ impl Invocation<'_> {
                 "{head}{DIR} is up to date. {DIR}/steps.txt has the steps of its last change.\n"
             ));
         }
+        // Only one task can be undone, so plans are never nested deeper.
         if let Some(superseded) = &mut superseded {
             superseded.undo = None;
         }
@@ -261,7 +263,8 @@ impl Invocation<'_> {
         } else {
             "# The last task has printed these steps. If you have run them yourself, add --done.\n"
         };
-        // The task may have been interrupted while it wrote its files.
+        // The task may have been interrupted while it wrote its files, so they are brought up to
+        // date again.
         let update = self.prepare(Some(site), site.clone(), false)?;
         self.runner().confirm(&(head.to_owned() + &messages::script(site, &plan, true)))?;
         let site = self.write(update)?;
@@ -276,7 +279,8 @@ impl Invocation<'_> {
             let site = self.store(update, &plan)?;
             return self.execute(site, plan);
         }
-        // A later `--run` must not find a reboot that was only looked at.
+        // A task that changes no file, such as a reboot, is only printed. If it were stored, a
+        // later `--run` would execute it, although it was only looked at.
         if update.count() > 0 || self.package.is_some() || plan.is_rotation {
             self.store(update, &plan)?;
         }

@@ -65,7 +65,7 @@ impl Update {
         let mut outdated = Vec::new();
         let mut lost = Vec::new();
         for (name, text) in &generated {
-            match find(directory, &site, name, text)? {
+            match classify_file(directory, &site, name, text)? {
                 Found::Current => continue,
                 Found::Replaceable => {}
                 Found::Edited(_) if former.get(name) == Some(text) && !replaces_edits => {
@@ -112,6 +112,8 @@ impl Update {
         for (name, text) in &self.generated {
             if self.changed.contains_key(name) {
                 let known = site.checksums.entry(name.clone()).or_default();
+                // The old and the new checksum stand side by side, so that either content counts as
+                // unedited after an interruption.
                 *known = format!("{known} {}", checksum(text.as_bytes()));
             }
         }
@@ -136,7 +138,7 @@ impl Update {
     }
 }
 
-fn find(directory: &Directory, site: &Site, name: &str, generated: &str) -> Result<Found> {
+fn classify_file(directory: &Directory, site: &Site, name: &str, generated: &str) -> Result<Found> {
     let Some(content) = directory.read(name)? else { return Ok(Found::Replaceable) };
     let known = site.checksums.get(name).map_or("", String::as_str);
     let is_generated = content == generated.as_bytes();

@@ -189,6 +189,7 @@ fn at_first_start<'a>(table: &SlotTable, others: &'a [Stored]) -> Option<(&'a St
     let own = all_servers(table);
     let has_own = |table| all_servers(table).iter().any(|server| own.contains(server));
     let related = others.iter().filter(|other| has_own(&other.current) || has_own(&other.first));
+    // A directory whose slots have changed takes precedence; among equals, the latest one decides.
     let other = related.max_by_key(|other| (other.has_changed(), other.saved_at))?;
     let slot = find_slot(table, &other.current, |here, there| servers(here) != servers(there))?;
     Some((other, slot))
@@ -200,10 +201,13 @@ fn at_restart<'a>(
     saved_at: Option<SystemTime>,
     others: &'a [Stored],
 ) -> Option<(&'a Stored, SlotId)> {
+    // This proxy has migrated slots together with others, and gets newer slots from them.
     if table.locks().iter().any(|lock| lock.participants.len() > 1) {
         return None;
     }
-    // The time of the first start says nothing about the age of its slots.
+    // If the slots have never changed, the file only has the time of the first start, and its slots
+    // may have been outdated even then. `None` is less than any time, so each changed directory
+    // counts as newer.
     let changed_at = if is_same(table, first) { None } else { saved_at };
     let agree = |a, b| find_slot(a, b, |a, b| servers(a) != servers(b)).is_none();
     let is_related = |other: &'a Stored| {

@@ -111,13 +111,14 @@ impl Slots {
                     rules.is_empty() && !splits,
                     "`placement` and `cross_slot_transactions` cannot be used with a Redis Cluster"
                 );
-                addresses(&nodes, &mut settings)?;
+                register_servers(&nodes, &mut settings)?;
                 settings.config.cluster = nodes;
                 SlotTable::offline_in(KeySpace::Cluster)
             }
             Self::Offline => SlotTable::offline_in(KEY_SPACE),
         };
-        addresses(&settings.config.server_logins.clone(), &mut settings)?;
+        // The addresses are not needed here: the call also stores the logins in `settings`.
+        register_servers(&settings.config.server_logins.clone(), &mut settings)?;
         table.set_rules(rules);
         Ok((settings, table))
     }
@@ -125,11 +126,15 @@ impl Slots {
 
 /// Distributes the slots over servers.
 fn spread(servers: &[BackendUrl], settings: &mut Settings) -> anyhow::Result<SlotTable> {
-    Ok(SlotTable::spread(&addresses(servers, settings)?)?)
+    Ok(SlotTable::spread(&register_servers(servers, settings)?)?)
 }
 
-/// The addresses of servers. Their passwords take precedence over `product_auth`.
-fn addresses(servers: &[BackendUrl], settings: &mut Settings) -> anyhow::Result<Vec<BackendAddr>> {
+/// Returns the addresses of servers, and adds the logins of their URLs to `settings`, where they
+/// take precedence over `product_auth`.
+fn register_servers(
+    servers: &[BackendUrl],
+    settings: &mut Settings,
+) -> anyhow::Result<Vec<BackendAddr>> {
     let mut addresses = Vec::with_capacity(servers.len());
     for server in servers {
         let addr: BackendAddr = server.addr.parse()?;
@@ -193,7 +198,7 @@ pub(crate) fn urls(servers: &[String]) -> Result<Vec<BackendUrl>, Failure> {
             Failure::Usage(usage_error(&text))
         })
     };
-    // A password may contain the separators of a list.
+    // A password may contain the separators of a list, so an argument with `@` is never split.
     let items =
         servers.iter().flat_map(|text| match config::addr_items(text).collect::<Vec<_>>() {
             items if items.is_empty() || text.contains('@') => vec![text.as_str()],

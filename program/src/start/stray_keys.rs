@@ -50,6 +50,7 @@ pub(crate) async fn check(
     probed: &[Probed],
     log: &Logger,
 ) -> Result<bool, RefusedStart> {
+    // A single server gets all slots, so it cannot have stray keys.
     if probed.len() < 2 || settings.config.allow_stray_keys {
         return Ok(true);
     }
@@ -178,9 +179,11 @@ fn share(present: usize, added: usize, index: usize) -> SlotSet {
     let all: Vec<SlotId> = SlotId::all().collect();
     let mut slots = Vec::new();
     for owner in 0..present {
-        // As in `SlotTable::spread`.
+        // The first slot of a present server, computed as in `SlotTable::spread`.
         let start = |owner: usize| (owner * all.len()).div_ceil(present);
         let owned = all.get(start(owner)..start(owner + 1)).unwrap_or_default();
+        // The slots of each present server are cut into `present + added` equal parts. It keeps the
+        // first `present` of them, and each added server gets one of the others.
         let part = |index: usize| owned.len() * (present + index) / (present + added);
         slots.extend_from_slice(owned.get(part(index)..part(index + 1)).unwrap_or_default());
     }

@@ -72,6 +72,7 @@ impl BackgroundWriter {
     fn run(&self) {
         let mut unsaved = self.unsaved();
         while let Some((file, write)) = unsaved.writes.pop_first() {
+            // The lock is released during the write, so that a slow disk does not block `save`.
             drop(unsaved);
             let error = write().err().map(|error| error.to_string());
             unsaved = self.unsaved();
@@ -80,6 +81,7 @@ impl BackgroundWriter {
                 unsaved.since = Some(Instant::now());
                 continue;
             }
+            // The failed write is repeated, unless a newer one for this file has arrived meanwhile.
             unsaved.writes.entry(file).or_insert(write);
             unsaved = self
                 .finished

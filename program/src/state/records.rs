@@ -59,6 +59,8 @@ impl RecordFile {
                         "file" => %path.display(),
                         "error" => %error
                     );
+                    // How many records are lost is unknown. Any number above 0 marks the usage as
+                    // incomplete.
                     usage.dropped = 1;
                 }
             }
@@ -87,6 +89,8 @@ impl RecordFile {
                 .await;
     }
 
+    /// Saves if the records have changed. If only their counts may have changed, it saves once the
+    /// file is older than `age_max`.
     fn save(&self, age_max: Duration) {
         let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
         let usage = self.shared.key_usage();
@@ -97,6 +101,8 @@ impl RecordFile {
         let bytes = serde_json::to_vec(&Stored { format: FORMAT, usage }).unwrap_or_default();
         match state_file::replace(&self.path, &bytes) {
             Ok(()) => *saved = (fingerprint, Instant::now()),
+            // Clearing the fingerprint makes the next call try again, and limits the warning to the
+            // first failure in a row.
             Err(error) if saved.0.take().is_some() => {
                 warn!(self.log, "cannot save the records for placement rules"; "error" => %error);
             }

@@ -36,6 +36,8 @@ pub(super) async fn apply(args: &mut AdminArgs) -> Result<(Option<Config>, Login
     let names_dashboard = !args.dashboard.is_empty();
     let names_product = names_dashboard || (is_for_product && !args.proxy.is_empty());
     let file = match args.config.as_deref().map(load).transpose() {
+        // A file that only the environment names may be meant for another command. Its errors are
+        // ignored if the arguments name the product themselves.
         Err(_) if args.is_config_inherited && names_product => None,
         file => file?,
     };
@@ -136,11 +138,13 @@ fn load(path: &Path) -> Result<AnySettings, Failure> {
     let text = settings::read(path)?;
     let name = path.display().to_string();
     let mut variables = settings::environment()?;
-    // Here, KEYWAY_ADMIN is `--proxy`, which can be a list.
+    // For `keyway admin`, KEYWAY_ADMIN stands for `--proxy` and can be a list, so it must not be
+    // read as a setting of the file.
     variables.retain(|(name, value)| name != "KEYWAY_ADMIN" && !value.is_empty());
     let load = |variables: &[_]| AnySettings::load(&name, &text, variables, settings::read_secret);
     let loaded = load(&variables).or_else(|_| {
-        // These variables are also arguments of `keyway admin`, and may contradict the file.
+        // These variables are also arguments of `keyway admin`, and may contradict the file. So a
+        // failed load is repeated without them.
         let passwords = ["KEYWAY_ADMIN_AUTH", "KEYWAY_PRODUCT_AUTH"];
         variables.retain(|(name, _)| !passwords.iter().any(|start| name.starts_with(start)));
         load(&variables)

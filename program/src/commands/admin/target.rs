@@ -52,7 +52,8 @@ async fn dashboard_of_file(
     {
         return Ok(found);
     }
-    // The proxy does not run, or has not registered yet.
+    // The proxy does not run, or has not registered yet. What remains is the default dashboard, if
+    // its product and its addresses fit the file.
     let report = product::Client::new(default, args.login.as_deref()).product().await;
     let report = report.with_context(|| {
         format!("the settings file names no dashboard, and {addr} knows none: add --dashboard")
@@ -94,7 +95,7 @@ async fn dashboard_addr(args: &AdminArgs, config: Option<&Config>) -> Result<Bac
 }
 
 /// The dashboard that executes the command. `None`: the proxy at `addr` does.
-pub(super) async fn manager(
+pub(super) async fn executing_dashboard(
     args: &AdminArgs,
     config: Option<&Config>,
     addr: &str,
@@ -162,7 +163,8 @@ async fn dashboard_of_proxy(
     if is_default && args.login.is_none() {
         return Ok(Some(leader.parse()?));
     }
-    // The login only goes to an address that the user has chosen.
+    // The login only goes to an address that the user has chosen, never to one that a proxy has
+    // reported. So `given` is used, after a check that it has this proxy.
     let report = product::Client::new(&given, args.login.as_deref()).product().await;
     let model: Model = read(&proxy.get("model").await?)?;
     let is_member = report.map(|report| report.proxies.iter().any(|one| one.token == model.token));

@@ -1,6 +1,7 @@
 //! `keyway admin apply`: changes the product until it has the groups of a file.
 //!
-//! Each step follows from the current product, so the command keeps no state. No order has a confirmation, so all guards apply.
+//! The plan is computed again from the current product before each step, so the command keeps no
+//! state. Its orders never confirm a risk, so the dashboard refuses each one that could lose keys.
 //!
 //! Bounds: [`SYNC_TIMEOUT`] for replicas. Migrations take their time, and their problems are shown.
 
@@ -41,7 +42,7 @@ struct File {
 }
 
 /// The groups of a file, as the options limit them.
-async fn wanted(dashboard: &Client<'_>, args: &ApplyArgs) -> Result<Wanted> {
+async fn read_wanted(dashboard: &Client<'_>, args: &ApplyArgs) -> Result<Wanted> {
     let file = &args.file;
     let within = args.within.clone();
     let mut groups = read(file).with_context(|| format!("`{}`", file.display()))?;
@@ -61,13 +62,15 @@ async fn wanted(dashboard: &Client<'_>, args: &ApplyArgs) -> Result<Wanted> {
 }
 
 pub(super) async fn run(dashboard: &Client<'_>, args: &ApplyArgs, is_json: bool) -> Result<String> {
-    let wanted = &wanted(dashboard, args).await?;
+    let wanted = &read_wanted(dashboard, args).await?;
     let is_confirmed = args.yes;
     let report = dashboard.next_product().await?;
     let first = Plan::of(&report, wanted)?;
     let lines = Vec::from_iter(first.changes.iter().map(|change| first.line(&report, change)));
     let warnings = check_servers(dashboard, &first).await?;
     let mut done = Vec::new();
+    // With `--yes`: plan again, execute the first step, and repeat until the plan is empty. A step
+    // that is planned a fourth time does not last, so the loop gives up.
     while is_confirmed
         && let report = dashboard.next_product().await?
         && let plan = Plan::of(&report, wanted)?
@@ -115,7 +118,8 @@ async fn check_servers(dashboard: &Client<'_>, plan: &Plan<'_>) -> Result<Vec<St
         plan.settled.iter().map(|group| group.iter().map(ToString::to_string).collect()).collect();
     let flaws: Vec<FlawReport> = match dashboard.order(&Order::CheckServers { groups }).await {
         Ok(body) => admin_api::from_json(&body).context("read the flaws of the servers")?,
-        // A dashboard of 0.3.0, or a user who may only read. Each step still has its own checks.
+        // A dashboard of 0.3.0 does not know this order, and a user who may only read cannot send
+        // it. The plan goes on, because the dashboard still checks each step.
         Err(error) => {
             let text = format!("it is unknown whether the servers are fit: {error:#}");
             warn(&text);
@@ -191,6 +195,7 @@ fn read(path: &Path) -> Result<Vec<Vec<BackendAddr>>> {
 fn invalid(text: &str, error: &toml::de::Error) -> anyhow::Error {
     let start = error.span().map_or(0, |span| span.start);
     let line = 1 + text.bytes().take(start).filter(|byte| *byte == b'\n').count();
+    // The message is cut before its first quoted string.
     let cause = error.message().split(" \"").next().unwrap_or_default();
     anyhow!(r#"line {line}: {cause}. The form is: groups = [["primary:6379", "replica:6379"]]"#)
 }
@@ -251,7 +256,8 @@ async fn execute(
         }
         Change::Promote(group, addr) => {
             wait_synchronized(dashboard, plan, group).await?;
-            // The priority of a new replica is only known now.
+            // The `replica-priority` of a new replica is only known now. If it is 0, the new plan
+            // may prefer another server, and this step is dropped.
             if !plan.renewed(&dashboard.next_product().await?)?.changes.contains(change) {
                 return Ok(());
             }

@@ -131,6 +131,7 @@ impl<'a> Client<'a> {
                 | Order::AddServers { .. }
                 | Order::SetDurability { .. }
         );
+        // `allowed_mut` returns `Some` exactly for the orders that can start migrations.
         if checks_servers || order.clone().allowed_mut().is_some() {
             self.show_warning().await;
         }
@@ -154,6 +155,8 @@ impl<'a> Client<'a> {
         recent.filter_map(|event| event.action.strip_prefix(WARNING_PREFIX)).for_each(warn);
     }
 
+    /// Sends a request to the first dashboard, and to the next one as long as the error is
+    /// [`RequestError::Failed`]. Returns the body of the response.
     pub(super) async fn request(
         &self,
         method: Method,
@@ -218,7 +221,8 @@ impl<'a> Client<'a> {
             if is_unconfirmed {
                 RequestError::Unconfirmed(text)
             } else if is_busy || text.ends_with(dashboard::product::LATER) {
-                // A dashboard of 0.3.0 sets no mark, and offline slots have none.
+                // The text is checked as well, because the field `Busy` is missing in refusals of
+                // 0.3.0, and in those for offline slots.
                 RequestError::Busy(text)
             } else if matches!(error, ApiError::Status(STATUS_UNAUTHORIZED)) {
                 RequestError::Unauthorized(text)

@@ -29,7 +29,8 @@ pub(super) async fn run(dashboard: &Client<'_>, groups: &[Vec<BackendAddr>]) -> 
         executed.push(order);
         report = dashboard.product().await?;
     }
-    // A machine returns with several servers, so one refusal names them all.
+    // A machine that returns can have several servers. Their refusals are collected, so that one
+    // error names all confirming commands.
     let mut risks = Vec::new();
     let mut confirming_commands = Vec::new();
     for servers in groups {

@@ -124,6 +124,7 @@ impl Check<'_> {
     }
 
     fn is_about_excepted(&self, problem: &ProblemReport) -> bool {
+        // `is_excepted` takes an address, but ignores its port, so any port will do.
         problem.first_machine().is_some_and(|machine| self.is_excepted(&format!("{machine}:1")))
     }
 }

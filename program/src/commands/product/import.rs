@@ -25,7 +25,8 @@ pub(super) async fn run(
     let mut may_evict = false;
     if matches!(command, ImportCommand::Verify | ImportCommand::Finish { .. }) {
         let import = dashboard.product().await?.import;
-        // Only an import that may evict keys serves no reads after its copy.
+        // After its copy, an import serves reads unless it may evict keys. So `serves_reads` tells
+        // which kind it is.
         may_evict = import.as_ref().is_some_and(|import| !import.serves_reads);
         import.iter().flat_map(|import| &import.warnings).for_each(|text| warn(text));
     }
@@ -57,12 +58,12 @@ pub(super) async fn run(
             ensure!(
                 comparison.differing == 0,
                 "{}`import finish` will compare them again, and then copy all keys again",
-                compared(&comparison)
+                comparison_text(&comparison)
             );
             return Ok(if is_json {
                 serde_json::to_string(&comparison)?
             } else {
-                compared(&comparison)
+                comparison_text(&comparison)
             });
         }
         ImportCommand::Finish { force: true } => {
@@ -73,7 +74,7 @@ pub(super) async fn run(
                 wait_for(dashboard, &answer(Order::FinishImport { is_forced: false }).await?)
                     .await?
             {
-                let details = check.comparison.as_ref().map(compared).unwrap_or_default();
+                let details = check.comparison.as_ref().map(comparison_text).unwrap_or_default();
                 bail!(
                     "{details}the import is not finished: {}",
                     printable(&check.refusal.unwrap_or_default())
@@ -101,6 +102,7 @@ fn rule_of(rule: Duplicates) -> DuplicateRule {
     }
 }
 
+/// The URLs of the sources. `-` stands for those on standard input.
 fn urls(given: &[String]) -> Result<Vec<SourceUrl>> {
     let mut urls = Vec::new();
     for url in given {
@@ -159,7 +161,7 @@ async fn wait_for(dashboard: &Client<'_>, id: &str) -> Result<Option<ImportCheck
     follow(dashboard, step).await
 }
 
-fn compared(result: &KeyComparison) -> String {
+fn comparison_text(result: &KeyComparison) -> String {
     let counts = [
         (
             result.equal_in_type,

@@ -10,6 +10,8 @@ use super::Client;
 use crate::cli::values::{GroupOrHost, Place};
 use crate::commands::slots::warn;
 
+/// Whether an address is on this host. `machine_of` takes an address, so the host gets an arbitrary
+/// port.
 pub(super) fn is_on(addr: &str, host: &str) -> bool {
     machine_of(addr) == machine_of(&format!("{host}:1"))
 }
@@ -22,10 +24,10 @@ fn servers_on<'r>(machine: &Machine<'r>, host: &str) -> Result<Vec<&'r str>> {
 }
 
 pub(super) async fn maintain(dashboard: &Client<'_>, place: &Place) -> Result<String> {
-    let one =
+    let maintain_server =
         async |addr: &str| dashboard.text_of(&Order::Maintain { addr: addr.to_owned() }).await;
     let host = match place {
-        Place::Server(addr) => return one(addr.as_str()).await,
+        Place::Server(addr) => return maintain_server(addr.as_str()).await,
         Place::Host(host) => host,
         Place::Either(addr) => addr.host(),
     };
@@ -40,7 +42,7 @@ pub(super) async fn maintain(dashboard: &Client<'_>, place: &Place) -> Result<St
                 "this only prepares {addr}: for all servers of {host}, write `{host}:*`"
             ));
         }
-        return one(addr.as_str()).await;
+        return maintain_server(addr.as_str()).await;
     }
     if let Some(obstacle) = machine.silent_member_elsewhere() {
         bail!("do not stop {host}: {obstacle}. To go on anyway, name its servers one by one");
@@ -54,7 +56,7 @@ pub(super) async fn maintain(dashboard: &Client<'_>, place: &Place) -> Result<St
     let mut lines = Vec::new();
     let mut refusals = Vec::new();
     for addr in servers {
-        match one(addr).await {
+        match maintain_server(addr).await {
             Ok(line) => lines.push(line),
             Err(error) => refusals.push(format!("{error:#}")),
         }
@@ -77,6 +79,7 @@ pub(super) async fn drill(dashboard: &Client<'_>, subject: &GroupOrHost) -> Resu
     };
     let report = dashboard.next_product().await?;
     let machine = Machine::new(&report, host);
+    // Only for its error: a host without servers is refused.
     servers_on(&machine, host)?;
     let mut lines = vec![
         format!("if the machine {host} were lost now:"),

@@ -19,7 +19,8 @@ pub(super) fn allowed(eviction: bool, broken_scripts: bool) -> Allowed {
 /// The order for a command.
 pub(super) async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> Result<Order> {
     Ok(match command {
-        // These commands have no order, or have their own function that reads the response.
+        // These commands have no order, or have their own function that reads the response, so they
+        // do not get here. The placeholder is harmless: an unconfirmed rebalance only plans.
         ProductCommand::Status
         | ProductCommand::Health(_)
         | ProductCommand::Apply(_)

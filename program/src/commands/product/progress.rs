@@ -65,18 +65,21 @@ pub(super) async fn follow_patiently<T>(
     step: impl Fn(&ProductReport) -> Result<Step<T>>,
 ) -> Result<T> {
     let begun = Instant::now();
-    let mut failed = 0;
+    let mut failed_polls = 0;
     let mut last_line = String::new();
     let mut last_problems = Vec::new();
     loop {
         match dashboard.product().await {
-            // Without its coordinator, a dashboard shows an earlier state.
-            Ok(report) if report.outdated_for.is_some() && failed < FAILED_POLLS_MAX => failed += 1,
+            // Without its coordinator, a dashboard shows an earlier state. Such a report says
+            // nothing about the progress, so it counts as a failed poll.
+            Ok(report) if report.outdated_for.is_some() && failed_polls < FAILED_POLLS_MAX => {
+                failed_polls += 1
+            }
             Ok(report) if report.outdated_for.is_some() => {
                 bail!("the dashboard has lost its coordinator, its work may continue later");
             }
             Ok(report) => {
-                failed = 0;
+                failed_polls = 0;
                 match step(&report)? {
                     Step::Ended(result) => return Ok(result),
                     Step::Running(line) if line != last_line => {
@@ -97,10 +100,10 @@ pub(super) async fn follow_patiently<T>(
                     .for_each(|text| warn(text));
                 last_problems = problems;
             }
-            Err(error) if failed >= FAILED_POLLS_MAX => {
+            Err(error) if failed_polls >= FAILED_POLLS_MAX => {
                 bail!("cannot read the progress, the work may still run: {error:#}");
             }
-            Err(_) => failed += 1,
+            Err(_) => failed_polls += 1,
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -61,7 +61,8 @@ async fn start(
     let options =
         MoveOptions { allow_eviction: false, allow_broken_scripts: false, ..options(args) };
     options.check(routing::KeySpace::Codis).map_err(anyhow::Error::msg)?;
-    // Earlier versions refuse the field.
+    // Dashboards of earlier versions refuse the field `options`, so it is only sent if it differs
+    // from the default.
     let options = (options != MoveOptions::default()).then(|| Box::new(options));
     let dashboard = dashboard.with_confirmation(Some(("--yes", args.yes)));
     if target(&report, args)?.is_none() {

@@ -26,7 +26,8 @@ use crate::hot_restart::{Begin, Progress};
 /// How long the services may take to start, including those of a management server.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
-// The old process must still be waiting.
+// The old process gives up after `PREPARE_TIMEOUT`, and must still be waiting for `Serving` when
+// the services have started.
 const _: () = assert!(START_TIMEOUT.as_secs() < PREPARE_TIMEOUT.as_secs());
 
 /// The running process that this one replaces.

@@ -29,7 +29,8 @@ const WORKERS_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for requests in flight when the process that replaces this one wants to update slots.
 const LAST_REQUESTS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The least time for a shutdown with blocked clients. Their servers may have taken elements for them.
+/// The least time for a shutdown with blocked clients. A server may already have removed an element
+/// for such a client, and the element is lost unless its reply is passed on.
 const BLOCKED_CLIENTS_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Proxy {
@@ -63,7 +64,8 @@ impl Proxy {
         let replaced = self.coordination.replaced();
         match successor.pass_on(clients, done).await {
             Ok(Passed::Done) => replaced.await,
-            // The writes of held replies are already executed, so the slot update waits for these replies.
+            // The writes of held replies are already executed, and their clients should learn that.
+            // So the full deadline applies, and the slot update of the new process waits.
             Ok(Passed::MustEnd) if self.workers.shared().in_sync.has_held_replies() => {}
             Ok(Passed::MustEnd) => return LAST_REQUESTS_TIMEOUT.min(deadline),
             Err(error) => {
@@ -88,11 +90,12 @@ impl Proxy {
     pub(crate) async fn stop(mut self, deadline: Duration, sign_off: impl Future<Output = ()>) {
         // Jodis clients should use other proxies before this one closes its port.
         self.coordination.withdraw().await;
-        // The admin server refuses the requests of the mover from now on.
+        // The admin server refuses the requests of the mover from now on, so its moves could only
+        // fail. They are halted first.
         if let Some(mover) = &self.mover {
             let _ = mover.send(HaltMoves).await;
         }
-        // The worker of the listener may hang.
+        // The listener may share its thread with a worker that hangs, so the wait has a limit.
         let _ =
             tokio::time::timeout(LISTENER_STOP_TIMEOUT, self.client_listener.send(StopListening))
                 .await;

@@ -133,8 +133,9 @@ impl Entry {
         Some(text)
     }
 
-    /// Whether the running proxy has the wanted settings and servers. It can change some of its servers itself.
-    pub(super) fn is_up_to_date(&mut self) -> bool {
+    /// Gives the running proxy the wanted nodes of its cluster, if only these have changed. Returns
+    /// whether it has the wanted settings and servers now. If not, a new proxy is needed.
+    pub(super) fn update_in_place(&mut self) -> bool {
         let Some(running) = self.running.as_mut().filter(|running| !running.is_outdated) else {
             return false;
         };

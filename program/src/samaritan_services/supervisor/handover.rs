@@ -20,7 +20,8 @@ impl Supervisor {
         let of_file = self.bootstrap.services.iter().map(|service| service.name.as_str());
         let old = self.old.iter().flat_map(|old| &old.services);
         let continued = old.filter_map(|OldService { offered, successor, .. }| {
-            // The management server may not have sent it yet.
+            // The management server may not have sent this service yet, so it has no successor. It
+            // is awaited under its old name.
             let is_expected = !offered.state.is_static && self.bootstrap.discovery.is_some();
             successor.as_deref().or(is_expected.then_some(offered.state.name.as_str()))
         });
@@ -64,6 +65,7 @@ impl Supervisor {
     /// Whether all clients belong to the running proxies. A new process waits while others start or stop.
     pub(super) fn is_replaceable(&self) -> bool {
         let running = self.entries.values().filter(|entry| entry.running.is_some()).count();
+        // Any further thread belongs to a proxy that is starting or stopping.
         self.is_main && !self.is_stopping && self.threads == running
     }
 

@@ -36,6 +36,8 @@ pub(super) fn matched(
             pairs.push((rank > 0, Reverse(shared), place, id));
         }
     }
+    // The best pair comes first: one with the first server of its list, then one with more shared
+    // servers. Each list and each group is then used at most once.
     pairs.sort_unstable();
     let mut ids = vec![None; lists.len()];
     for (_, _, place, id) in pairs {
@@ -65,7 +67,7 @@ pub(super) fn transfers<'r>(
     wanted: &Wanted,
     ids: &[Option<u16>],
 ) -> Result<Vec<Transfer<'r>>> {
-    let mut open = Vec::new();
+    let mut unordered = Vec::new();
     // For each list, how many of its servers its group can have beyond those that protect it.
     let mut spare = Vec::new();
     // For each list, how many of its servers belong to groups that are removed.
@@ -80,7 +82,8 @@ pub(super) fn transfers<'r>(
             };
             present -= 1;
             if let Some(source) = ids.iter().position(|id| *id == Some(from.id)) {
-                open.push((source, Transfer { addr: addr.to_string(), from, to, is_late: false }));
+                unordered
+                    .push((source, Transfer { addr: addr.to_string(), from, to, is_late: false }));
             } else {
                 ensure!(
                     wanted.may_remove_group(from),
@@ -90,9 +93,14 @@ pub(super) fn transfers<'r>(
                 arriving += 1;
             }
         }
+        // Two servers protect a group: a primary and a replica. A list with one server asks for no
+        // replica. A negative number means that the group still lacks one.
         spare.push(present.cast_signed() - list.len().min(2).cast_signed());
         freed.push(arriving);
     }
+    // A server may leave once its group has the protecting servers without it. Its arrival may in
+    // turn let a server of the new group leave. The second round also counts the servers that are
+    // freed by the removal of groups.
     let mut ordered = Vec::new();
     for is_late in [false, true] {
         if is_late {
@@ -100,15 +108,17 @@ pub(super) fn transfers<'r>(
                 *count += arriving;
             }
         }
-        while let Some(next) = open.iter().position(|(source, _)| spare.get(*source) >= Some(&0)) {
-            let (_, transfer) = open.remove(next);
+        while let Some(next) =
+            unordered.iter().position(|(source, _)| spare.get(*source) >= Some(&0))
+        {
+            let (_, transfer) = unordered.remove(next);
             if let Some(count) = spare.get_mut(transfer.to) {
                 *count += 1;
             }
             ordered.push(Transfer { is_late, ..transfer });
         }
     }
-    if let Some((_, Transfer { addr, from, .. })) = open.first() {
+    if let Some((_, Transfer { addr, from, .. })) = unordered.first() {
         bail!(
             "moving {addr} would leave group {} without a replica: first apply a file that gives \
              this group another one",

@@ -1,7 +1,8 @@
 //! The difference between a product and a list of groups. Pure.
 //!
-//! A listed group is the one that has its servers, so a failover makes no difference. Slots are only spread if a group comes
-//! or goes, which keeps a balance by memory or load.
+//! A list of the file is matched with a group by its servers, whichever of them is the primary, so
+//! a failover causes no change. Slots are only spread if a group comes or goes. Otherwise each run
+//! would undo a rebalance by memory or load.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -113,7 +114,7 @@ impl<'w> Plan<'w> {
         // A listed group has no slots, or a group that has to go still has some.
         let is_uneven =
             |group: &GroupReport| plan.kept.contains_key(&group.id) == group.slots.is_empty();
-        let spreads = plan.changed(report).any(is_uneven) && !plan.moves(report).is_empty();
+        let spreads = plan.managed_groups(report).any(is_uneven) && !plan.moves(report).is_empty();
         let adds_group = !changes.is_empty();
         if adds_group || spreads {
             changes.push(Change::Spread(wanted.groups.len()));
@@ -123,13 +124,15 @@ impl<'w> Plan<'w> {
         }
         let transfers = places::transfers(report, wanted, &ids)?;
         let mut later = Vec::new();
-        for group in plan.changed(report) {
+        for group in plan.managed_groups(report) {
             let is_target = |transfer: &Transfer<'_>| ids.get(transfer.to) == Some(&Some(group.id));
             let awaits_transfer = transfers.iter().any(|one| one.is_late && is_target(one));
             plan.change_group(report, group, awaits_transfer, &mut changes, &mut later);
         }
         for (list, is_late) in [(&mut changes, false), (&mut later, true)] {
             list.sort();
+            // Transfers already have a safe order, so they are inserted after the sort, at the
+            // place of `MoveReplica`.
             let place = list.partition_point(|change| *change <= Change::AwaitMigrations);
             let own = transfers.iter().filter(|transfer| transfer.is_late == is_late);
             list.splice(place..place, own.flat_map(|transfer| plan.changes_of(transfer)));
@@ -174,7 +177,7 @@ impl<'w> Plan<'w> {
         if group.is_draining {
             changes.push(Change::KeepGroup(id));
         }
-        let waiting = later.len();
+        let later_len_before = later.len();
         for addr in *listed {
             let change = Change::AddReplica(id, addr.to_string());
             match report.group_of(addr.as_str()) {
@@ -183,7 +186,7 @@ impl<'w> Plan<'w> {
                 Some(_) => {}
             }
         }
-        let is_late = awaits_transfer || later.len() > waiting;
+        let is_late = awaits_transfer || later.len() > later_len_before;
         let is_surplus = |addr: &str| !self.wanted.lists(addr) && self.wanted.may_remove(addr);
         for (place, server) in group.servers.iter().enumerate() {
             if !is_surplus(&server.addr) {
@@ -204,13 +207,14 @@ impl<'w> Plan<'w> {
     fn promotion(&self, group: &GroupReport) -> Option<Change> {
         let listed = self.kept.get(&group.id)?;
         let own = self.settled.iter().find(|own| own.iter().any(|addr| listed.contains(addr)))?;
-        let heir = own.iter().min_by_key(|addr| declines(group, addr))?;
+        let heir = own.iter().min_by_key(|addr| has_priority_zero(group, addr))?;
         Some(Change::Promote(group.id, heir.to_string()))
     }
 
     /// The promotion of the first listed server, if it is not the primary.
     fn listed_primary(&self, group: &GroupReport) -> Option<Change> {
-        let first = self.kept.get(&group.id)?.iter().min_by_key(|addr| declines(group, addr))?;
+        let first =
+            self.kept.get(&group.id)?.iter().min_by_key(|addr| has_priority_zero(group, addr))?;
         (group.servers.first()?.addr != first.as_str())
             .then(|| Change::Promote(group.id, first.to_string()))
     }
@@ -236,14 +240,17 @@ impl<'w> Plan<'w> {
                 format!("{change} {}, which have {keys} now", addrs.join(", "))
             }
             Change::Spread(count) => {
-                let total: usize = self.changed(report).map(|group| group.slots.len()).sum();
+                let total: usize = self.managed_groups(report).map(|group| group.slots.len()).sum();
                 let leaving = |group: &GroupReport| {
                     let share = if self.kept.contains_key(&group.id) { total / count } else { 0 };
                     let all = group.slots.len();
                     let rest = group.slots.len().saturating_sub(share);
                     if rest == 0 { Some(0) } else { Some(keys(group)? * rest as u64 / all as u64) }
                 };
-                format!("{change}, which moves {}", amount(self.changed(report).map(leaving).sum()))
+                format!(
+                    "{change}, which moves {}",
+                    amount(self.managed_groups(report).map(leaving).sum())
+                )
             }
             _ => change.to_string(),
         }
@@ -255,7 +262,10 @@ impl<'w> Plan<'w> {
     }
 
     /// The groups that are listed or have to go. The others keep their servers and their slots.
-    fn changed<'r>(&self, report: &'r ProductReport) -> impl Iterator<Item = &'r GroupReport> {
+    fn managed_groups<'r>(
+        &self,
+        report: &'r ProductReport,
+    ) -> impl Iterator<Item = &'r GroupReport> {
         let groups = report.groups.iter();
         groups.filter(|group| {
             self.kept.contains_key(&group.id) || self.wanted.may_remove_group(group)
@@ -301,9 +311,11 @@ impl<'w> Plan<'w> {
     /// The new group of each slot that has to move. One request fills and empties all groups, so no key moves
     /// twice.
     pub(super) fn moves(&self, report: &ProductReport) -> BTreeMap<u16, u16> {
-        let mut groups = Vec::from_iter(self.changed(report));
+        let mut groups = Vec::from_iter(self.managed_groups(report));
         let count = self.kept.len();
         let total: usize = groups.iter().map(|group| group.slots.len()).sum();
+        // Groups that stay come first, the largest one in front. If the slots do not divide evenly,
+        // the first groups get one more, so the fewest slots move. Groups that go get none.
         groups.sort_by_key(|group| {
             (!self.kept.contains_key(&group.id), std::cmp::Reverse(group.slots.len()))
         });
@@ -320,6 +332,6 @@ impl<'w> Plan<'w> {
 }
 
 /// Whether a server has the `replica-priority` 0.
-fn declines(group: &GroupReport, addr: &BackendAddr) -> bool {
+fn has_priority_zero(group: &GroupReport, addr: &BackendAddr) -> bool {
     group.servers.iter().any(|server| server.addr == addr.as_str() && server.priority == Some(0))
 }

@@ -35,6 +35,8 @@ pub(crate) fn load(
         None => DashboardConfig::default(),
     };
     let mut loader = Loader::from_config(base).reading_secrets(settings::read_secret);
+    // Users set these variables with the prefix of a proxy, but the loader reads the settings of a
+    // dashboard, so the prefix is replaced.
     let for_dashboard = |(name, value): (String, String)| {
         let is_relevant =
             !value.is_empty() && VARIABLES.iter().any(|start| name.starts_with(start));

@@ -23,9 +23,12 @@ pub(super) async fn save(
     let before = when_possible(|| locate(dashboard)).await?;
     let earlier_facts = facts_of(dashboard).await;
     let context = access::unchecked_context(&before.layout, logins);
-    // If a group fails now, the reserve of the disk is still checked while the others are written.
+    // If a group fails now, the size is unknown and counts as 0. That is no reason to give up: the
+    // reserve of the disk is still checked while the other groups are written.
     let size = ProductSize::of(&before.layout, &context).await.unwrap_or_default();
     size.check_room(directory, last)?;
+    // No reservation keeps the slots in place. So the backup only counts if they are still where
+    // they were before it began.
     let confirmed = async {
         let time_ms = UNIX_EPOCH.elapsed()?.as_millis().try_into()?;
         ensure!(

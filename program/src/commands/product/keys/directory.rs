@@ -41,6 +41,7 @@ impl BackupDirectory {
             let digits = String::from_iter(
                 rfc3339(SystemTime::now()).chars().filter(|character| !"-:".contains(*character)),
             );
+            // 15 characters are the date, `T` and the time in whole seconds, as in `NAME`.
             format!("{digits:.15}Z")
         };
         let path = keep.map_or_else(|| given.to_owned(), |_| given.join(name()));
@@ -49,6 +50,7 @@ impl BackupDirectory {
         DirBuilder::new().recursive(true).mode(0o700).create(&path).with_context(context)?;
         let mut entries = path.read_dir().with_context(context)?.flatten();
         ensure!(
+            // The root of a new file system has this directory, and still counts as empty.
             entries.all(|entry| entry.file_name() == "lost+found"),
             "`{}` is not empty: choose another directory, or let `--keep N` create one for each \
              backup",
@@ -72,11 +74,11 @@ impl BackupDirectory {
         others.sort();
         // All backups of this product that were written to the end, and so have a manifest. This
         // includes those with gaps, for which `Manifest::is_complete` is false.
-        let mut complete = Vec::new();
+        let mut backups = Vec::new();
         for path in others {
             match Manifest::read(&path) {
                 Ok(manifest) if manifest.product_name == new.product_name => {
-                    complete.push((path, manifest));
+                    backups.push((path, manifest));
                 }
                 Err(_) if is_abandoned(&path) => fs::remove_dir_all(&path)
                     .with_context(|| format!("delete `{}`", path.display()))?,
@@ -84,16 +86,17 @@ impl BackupDirectory {
             }
         }
         let times_of = |is_counted: fn(&Manifest) -> bool| -> Vec<u64> {
-            let manifests = complete.iter().map(|(_, manifest)| manifest);
+            let manifests = backups.iter().map(|(_, manifest)| manifest);
             manifests
                 .filter(|manifest| is_counted(manifest))
                 .map(|manifest| manifest.time_ms)
                 .collect()
         };
-        let good = times_of(Manifest::is_complete);
+        let complete = times_of(Manifest::is_complete);
         let incomplete = times_of(|manifest| manifest.best_effort.is_some());
-        // A group only remembers its last loss.
-        let all = complete.iter().map(|(_, manifest)| manifest).chain([new]);
+        // A manifest only has the last loss of each group, so earlier losses are collected from the
+        // older manifests.
+        let all = backups.iter().map(|(_, manifest)| manifest).chain([new]);
         let losses = Vec::from_iter(
             all.flat_map(|backup| &backup.facts).flat_map(|facts| facts.loss_times.clone()),
         );
@@ -101,7 +104,7 @@ impl BackupDirectory {
         // only stay if they precede a loss of keys.
         let kept = if new.is_complete() {
             [
-                kept_times(&good, keep, new.time_ms, &losses),
+                kept_times(&complete, keep, new.time_ms, &losses),
                 // The count includes the new backup, so 1 keeps none of the latest older ones. Only
                 // those before a loss remain.
                 kept_times(&incomplete, NonZeroUsize::MIN, new.time_ms, &losses),
@@ -115,8 +118,12 @@ impl BackupDirectory {
             .concat()
         };
         // From here on, the list holds the backups to delete.
-        complete.retain(|(_, manifest)| !kept.contains(&manifest.time_ms));
-        for (path, manifest) in &complete {
+        backups.retain(|(_, manifest)| !kept.contains(&manifest.time_ms));
+        for (path, manifest) in &backups {
+            debug_assert!(
+                new.is_complete() || manifest.best_effort.is_some(),
+                "a backup with gaps must only replace other backups with gaps"
+            );
             // The manifest is deleted first: without it, the remaining files do not count as a backup.
             for file in
                 [MANIFEST_NAME].into_iter().chain(manifest.files()).map(|name| path.join(name))
@@ -129,7 +136,7 @@ impl BackupDirectory {
             // The directory stays if it has other files.
             let _ = fs::remove_dir(path);
         }
-        Ok(complete.len())
+        Ok(backups.len())
     }
 }
 

@@ -63,7 +63,9 @@ pub(super) async fn run(
     let loading = async {
         tokio::select! {
             biased;
-            // Without this branch, a lost terminal would leave the product closed before it has got any key.
+            // By default, SIGHUP ends the process at once. A lost terminal would then leave the
+            // product closed, even if no key was written yet. As an error, it leads to the cleanup
+            // below.
             error = hangup(), if args.exclusive => Err(error),
             loaded = Box::pin(command.load(is_json)) => loaded,
         }
@@ -131,9 +133,10 @@ impl LoadCommand<'_> {
         load.unconfirmed().await?;
         let mut lacks = [lacks(&loaded), plan.remarks.losses].concat();
         if self.args.exclusive {
-            // A load of some keys does not complete an earlier one that has failed.
-            let completes = self.has_closed.take() || self.args.takes_all();
-            if completes && lacks.is_empty() {
+            // If the product was closed before this command, an earlier load may have failed. Then
+            // only a load of all keys may open it.
+            let may_open = self.has_closed.take() || self.args.takes_all();
+            if may_open && lacks.is_empty() {
                 self.open_product().await?;
             } else {
                 lacks.push(STAYS_CLOSED.to_owned());
@@ -154,6 +157,7 @@ impl LoadCommand<'_> {
     }
 
     async fn open_product(&self) -> Result<()> {
+        debug_assert!(self.args.exclusive, "only an exclusive load may open a closed product");
         self.dashboard
             .order(&Order::OpenKeys { has_load_ended: true })
             .await
@@ -207,7 +211,7 @@ impl LoadCommand<'_> {
         Ok(plan)
     }
 
-    /// Deletes the staging names of a failed load.
+    /// Deletes the temporary keys that a failed load has left on the servers.
     async fn clean_up(&self) -> Result<()> {
         let layout = self.reservation.extend().await?;
         let mut load = self.connect(&layout).await?;
@@ -220,7 +224,8 @@ async fn hangup() -> anyhow::Error {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    // SIGHUP has the lowest bit.
+    // The mask has one bit per ignored signal, and SIGHUP is signal 1. Without a mask, no handler
+    // is installed, because it would defeat `nohup`.
     if ignored.is_none_or(|mask| mask & 1 == 1) {
         return std::future::pending().await;
     }

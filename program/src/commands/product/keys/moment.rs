@@ -1,4 +1,7 @@
-//! How a backup gets its moment: all primaries fork during a hold. Where they cannot, it records their changes.
+//! How a backup gets its *moment*: the one point in time whose keys it has for all groups.
+//!
+//! All primaries fork during a *hold*, a short time in which the dashboard lets clients wait. If
+//! that is not possible, the backup also records the changes that follow each snapshot.
 //!
 //! Bounds: [`MISSES_MAX`] holds, and [`WAIT_MAX`] for other snapshots.
 
@@ -63,8 +66,10 @@ async fn fork(
     let mut waiting = Waiting::default();
     loop {
         let mut save = KeySave::connect(layout, context, SaveMethod::Forks).await?;
+        // A miss is a hold that has failed. One that has only been postponed does not count.
         let miss = match reservation.hold().await {
             Ok(KeyHold::Held(positions)) => {
+                // The hold is ended even if the forks have failed, because clients are waiting.
                 match (save.fork(&positions).await, reservation.resume().await) {
                     (Ok(()), Ok(moment)) => return Ok(Fork::Done(save, moment)),
                     (Err(error @ TransferError::Unfit { .. }), _) => return Err(error),

@@ -42,6 +42,7 @@ impl Progress {
         }
     }
 
+    /// Notes that `keys` keys are done in total, and shows this at most once per period.
     pub(super) fn count(&self, keys: u64) {
         let now = Instant::now();
         let begun = self.begun.get().unwrap_or(now);

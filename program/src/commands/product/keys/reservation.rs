@@ -29,6 +29,8 @@ pub(super) struct Reservation<'a> {
 }
 
 impl<'a> Reservation<'a> {
+    /// A reservation that has not begun yet. Its id is random, because each `RandomState` hashes
+    /// with random keys.
     pub(super) fn new(dashboard: &'a Client<'a>, is_load: bool) -> Self {
         Self { dashboard, id: format!("{:016x}", RandomState::new().hash_one(0)), is_load }
     }
@@ -53,7 +55,8 @@ impl<'a> Reservation<'a> {
                     ensure!(now == *layout, "a group has got another primary, or other slots");
                     return Ok(());
                 }
-                // A new leader has begun something else, so the keys may be changing their place.
+                // A busy dashboard has lost the reservation: a new leader has begun something else,
+                // so the keys may be changing their place. Other errors are retried until `end`.
                 Err(error) if obstacle(&error).is_some() || Instant::now() >= end => {
                     return Err(error);
                 }
@@ -89,6 +92,7 @@ impl<'a> Reservation<'a> {
 
     /// Asks for a hold, during which the primaries fork.
     pub(super) async fn hold(&self) -> Result<KeyHold> {
+        debug_assert!(!self.is_load, "only a backup may hold the clients");
         admin_api::from_json(&self.dashboard.order(&Order::HoldKeys { id: self.id.clone() }).await?)
             .context("read the hold")
     }
@@ -104,7 +108,8 @@ impl<'a> Reservation<'a> {
     /// Chooses the moment of a backup that records changes.
     pub(super) async fn mark(&self, layout: &KeyLayout) -> Result<KeyMoment, String> {
         let marked = async {
-            // A new leader does not know the reservation.
+            // A new leader does not know the reservation, and `check` makes it again. The second
+            // `check` shows that the keys are still in the same place after the moment.
             self.check(layout).await?;
             let moment = self.dashboard.order(&Order::MarkKeys { id: self.id.clone() }).await?;
             self.check(layout).await?;
@@ -115,6 +120,7 @@ impl<'a> Reservation<'a> {
 
     /// Closes the product for clients, and returns when no client uses keys any more.
     pub(super) async fn close_product(&self) -> Result<()> {
+        debug_assert!(self.is_load, "only a load that writes keys may close the product");
         let order = Order::CloseKeys { id: Some(self.id.clone()) };
         self.dashboard.order(&order).await.map(drop).context("close the product")
     }

@@ -108,11 +108,13 @@ impl SaveCommand<'_> {
             directory.path.display(),
             manifest.untested
         );
-        // In a repository, an incomplete backup would count as the latest one, and replace complete ones.
+        // `--then` only gets complete backups. In the repository to which it copies, an incomplete
+        // one would count as the latest, and replace complete ones.
         if manifest.is_complete()
             && let Some(line) = self.args.then_command()
         {
-            // A copy can take hours, in which slots may move.
+            // The command of `--then` copies the files, which can take hours. The reservation is no
+            // longer needed, and would keep slots from moving for that long.
             self.reservation.abandon().await;
             run_then(line, &directory.path).await.with_context(|| {
                 format!("the backup is only in `{}`, and older ones stay", directory.path.display())

@@ -21,6 +21,8 @@ const START_TIME_MAX: Duration = Duration::from_secs(10);
 const START_PERIOD: Duration = Duration::from_millis(20);
 
 /// A running server, and the directory of its socket.
+///
+/// ORDER: fields are dropped from the top, so the process ends before its directory is deleted.
 pub(super) struct TemporaryServer {
     _process: RunningProgram,
     directory: PrivateDirectory,
@@ -67,7 +69,8 @@ impl TemporaryServer {
             .into_iter()
             .find_map(|program| spawn(program, &directory, memory).ok())
             .context("neither redis-server nor valkey-server can be started")?;
-        // Without this, the system might kill a server of the product instead. It is only a preference.
+        // 1000 is the highest score: if memory runs out, the kernel kills this process before a
+        // server of the product. The trial also works without it, so an error is ignored.
         let _ = fs::write(format!("/proc/{}/oom_score_adj", process.id()), "1000");
         let socket = directory.socket();
         tokio::select! {

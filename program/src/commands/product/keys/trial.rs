@@ -70,7 +70,7 @@ impl fmt::Display for TrialReport {
 
 /// Proves the restore of a new backup, unless that was done this week. Only a fault of the backup is an error.
 pub(super) async fn restore_weekly(dashboard: &Client<'_>, directory: &Path) -> Result<()> {
-    // Without an answer, the last proof is unknown.
+    // Without an answer, the time of the last trial is unknown. It counts as 0, so the trial runs.
     let report = dashboard.product().await.ok();
     let last = report.and_then(|report| report.backups.proven_restore).unwrap_or(0);
     if UNIX_EPOCH.elapsed()?.as_secs().saturating_sub(last) < WEEKLY_PERIOD.as_secs() {
@@ -92,7 +92,8 @@ pub(super) async fn restore(
     server: &str,
 ) -> Result<TrialReport, TrialError> {
     let files = Rc::new(files);
-    // The product may be lost, or on another network.
+    // The product may be lost, or on another network. The trial does not need it, and then only its
+    // result is not recorded.
     let product = dashboard.product().await.ok();
     let (mut load, temporary) = prepare(&files, server).await.map_err(TrialError::NotTried)?;
     let result = try_restore(&mut load, &files, temporary.as_ref()).await;
@@ -159,13 +160,14 @@ async fn try_restore(
     let faults = [plan.remarks.refusals.clone(), plan.remarks.losses.clone()].concat();
     if !faults.is_empty() {
         let error = anyhow!("{}", printable(&faults.join(". Also, ")));
-        // The new servers of a recovery would refuse an oversized value, too.
+        // The new servers of a recovery would refuse an oversized value, too. So it counts against
+        // the backup, and not against this server.
         if plan.has_oversized_value {
             return Err(TrialError::Failed(error));
         }
         return Err(blame(files, error).await);
     }
-    // The estimate can be too low by a third.
+    // The estimate can be too low by a third, so it may only take two thirds of the memory.
     if let Some(server) = temporary
         && plan.bytes > server.memory / 3 * 2
     {

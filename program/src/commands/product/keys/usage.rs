@@ -48,6 +48,7 @@ async fn measure(dashboard: &Client<'_>, args: &UsageArgs) -> Result<MemoryRepor
         anyhow::ensure!(groups.iter().any(|group| group.id == id), "the product has no group {id}");
     }
     let mut signals = Signals::new()?;
+    // The response is the start time of the measurement, which identifies it in later reports.
     let started = dashboard
         .text_of(&Order::MeasureKeys { keys_per_second: Some(args.keys_per_second) })
         .await?;
@@ -55,6 +56,8 @@ async fn measure(dashboard: &Client<'_>, args: &UsageArgs) -> Result<MemoryRepor
     let mut pause = FIRST_PAUSE;
     loop {
         tokio::select! {
+            // A signal only stops the measurement. The loop goes on, and returns the partial
+            // result.
             _ = signals.next() => drop(dashboard.order(&Order::StopMeasuring).await?),
             () = sleep(pause) => pause = PROGRESS_PERIOD.min(pause * 2),
         }
