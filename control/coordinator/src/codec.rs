@@ -1,7 +1,7 @@
 //! The JSON format of Codis' programs.
 //!
-//! Codis' programs escape `&`, `<`, `>` and two separators, and read leniently: a missing or `null` member has
-//! its zero value, and unknown members are ignored.
+//! Codis' programs escape `&`, `<`, `>` and the separators U+2028 and U+2029. They read leniently:
+//! a missing or `null` member has its zero value, and unknown members are ignored.
 
 use serde::Serialize;
 use serde::Serializer;
@@ -56,7 +56,7 @@ pub trait Stored: Serialize + DeserializeOwned {
 pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, serde_json::Error> {
     let mut value: Value = serde_json::from_slice(bytes)?;
     if !value.is_object() {
-        // serde would accept a list as the members in their order.
+        // serde would also accept a list, and assign its elements to the fields in their order.
         return Err(serde_json::Error::custom("it is JSON, but not an object"));
     }
     forget_nulls(&mut value);
@@ -77,6 +77,7 @@ fn forget_nulls(value: &mut Value) {
 
 /// Escapes the characters that Codis' programs escape. In JSON, these characters occur only in strings.
 fn escape(bytes: Vec<u8>) -> Vec<u8> {
+    // 0xe2 is the first byte of both separators in UTF-8.
     let is_plain = |byte: &u8| !matches!(byte, b'&' | b'<' | b'>' | 0xe2);
     if bytes.iter().all(is_plain) {
         return bytes;
@@ -96,7 +97,7 @@ fn escape(bytes: Vec<u8>) -> Vec<u8> {
     escaped.into_bytes()
 }
 
-/// Whether a member is omitted.
+/// Whether a value is the zero value of its type. Such members are left out when a node is written.
 pub(crate) fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

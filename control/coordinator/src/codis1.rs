@@ -93,7 +93,7 @@ impl Paths {
             Family::Codis => "/zk/codis",
             Family::Reborn => "/zk/reborn",
         };
-        // Checked separately, because `db_` would hide an empty name.
+        // The name is first checked by itself: with `db_` before it, an empty name would be valid.
         NodePath::root().child(product)?;
         NodePath::new(family)?.child(&format!("db_{product}")).map(Self)
     }

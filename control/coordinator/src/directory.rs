@@ -107,7 +107,8 @@ impl Directory {
 struct Files {
     root: PathBuf,
     id: SessionId,
-    /// The locked file of the session. `None` when the session is over.
+    /// The file of the session. Its lock shows other processes that the session is alive. `None`
+    /// when the session is over.
     life: Mutex<Option<File>>,
     seen: Mutex<Seen>,
     revision: watch::Sender<i64>,
@@ -188,7 +189,8 @@ fn new_session(root: &Path) -> io::Result<Attempt<(SessionId, File)>> {
     let taken: Vec<SessionId> = fs::read_dir(&sessions)?
         .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
         .collect();
-    // The nodes of a dead session may exist without its file.
+    // The nodes of a dead session may exist without its file. Their ids count as used, too, or the
+    // new session would own these nodes.
     let owners = load(root)?.map(|(tree, _)| tree.owners()).unwrap_or_default();
     let last = taken.iter().chain(&owners).max().copied().unwrap_or(0);
     // Delete the files of dead sessions without nodes. The file with the highest id stays, so that no id is
@@ -241,6 +243,7 @@ fn load(root: &Path) -> io::Result<Option<(Tree, File)>> {
         Err(error) => return Err(error),
     };
     let text = io::read_to_string(&mut file)?;
+    // The format is read first, because the tree of a newer format may not parse.
     let TreeFile::<Option<IgnoredAny>> { format, .. } = serde_json::from_str(&text)?;
     if format > FORMAT {
         let newer = CoordinatorError::Newer { what: format!("`{TREE}`"), format, known: FORMAT };
@@ -285,6 +288,7 @@ impl Files {
             let seen = lock(&self.seen);
             seen.file.as_ref().and_then(|file| file.metadata().ok()).map(|metadata| metadata.ino())
         };
+        // Each change replaces the file by a rename, so the same inode means the same tree.
         if inode == seen_inode {
             return Ok(());
         }
@@ -422,7 +426,9 @@ impl Store for DirectorySession {
             tokio::select! {
                 biased;
                 locked = self.with(LockMode::Shared, |_| Ok(())) => locked,
-                // On a slow disk, one change after the other can hold the lock for longer than a session.
+                // On a slow disk, one change after the other can hold the lock for longer than the
+                // session's timeout. So a new revision also counts as an answer: it shows that the
+                // directory works.
                 Ok(()) = revisions.changed() => Ok(()),
             }
         })

@@ -182,6 +182,7 @@ impl Connection {
     fn node(&self, kv: &KeyValue) -> Node {
         let is_bound = kv.lease != 0;
         let stat = Stat {
+            // etcd gives a new key the version 1, and this crate gives a new node the version 0.
             version: Version(kv.version - 1),
             created: kv.create_revision,
             lifetime: if is_bound { Lifetime::Session } else { Lifetime::Persistent },
@@ -304,7 +305,8 @@ impl Coordinator for EtcdSession {
     }
 
     fn check_space<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, ()> {
-        // The condition never holds, so no revision is added. etcd checks its quota first.
+        // The condition never holds, so nothing is written. But etcd checks its quota before the
+        // condition, so the request still fails if there is no space.
         let request = TxnRequest {
             compare: vec![Compare::changed_at(path.as_str(), i64::MAX)],
             success: vec![RequestOp::put(PutRequest::new(path.as_str(), Vec::new()))],

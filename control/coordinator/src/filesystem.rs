@@ -173,7 +173,9 @@ impl Shared {
         })
     }
 
-    /// Returns the current tree, without the lock if possible.
+    /// Returns the current tree, without the lock if possible. While another program is in an
+    /// operation, it waits. If the same operation lasts for [`OPERATION_TIME_MAX`], it takes the
+    /// lock.
     async fn look(self: &Arc<Self>) -> Result<Arc<Tree>, CoordinatorError> {
         let mut operation = Vec::new();
         let mut since = Instant::now();

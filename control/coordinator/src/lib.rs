@@ -208,7 +208,7 @@ impl Change {
     fn check(&self) -> Result<(), CoordinatorError> {
         let (path, data) = match self {
             Self::CreateSequential { parent, prefix, data, .. } => {
-                // The longest number has 20 digits.
+                // Checks that the path is valid even with the longest number, which has 20 digits.
                 parent.child(&format!("{prefix}{:020}", 0))?;
                 (parent, data)
             }
@@ -261,7 +261,8 @@ pub trait Coordinator: fmt::Debug + Send + Sync {
 
     /// Fails if a change of this node would fail for lack of space. Changes no node.
     fn check_space<'a>(&'a self, _path: &'a NodePath) -> PendingAnswer<'a, ()> {
-        // A ZooKeeper without space stops, and memory has no limit.
+        // By default there is nothing to check: a ZooKeeper without space stops, and the
+        // coordinator in memory has no limit.
         Box::pin(async { Ok(()) })
     }
 

@@ -105,6 +105,8 @@ impl<S: Store> Local<S> {
             // ORDER: the subscription precedes the read, so no change is missed.
             while store.seen().mark(&path, aspect) == mark {
                 if revisions.changed().await.is_err() {
+                    // The store is gone, so the node never changes. The watch ends with its
+                    // session.
                     return std::future::pending().await;
                 }
             }

@@ -280,6 +280,7 @@ impl Session {
         let mut events = self.events();
         while !events.state().is_over() {
             let sent = Instant::now();
+            // A heartbeat that hangs must not delay the end of the session beyond its expiry.
             let limit = (sent + period).min(self.expiry());
             match timeout_at(limit, heartbeat()).await {
                 Ok(Ok(())) => self.contact(sent),
@@ -289,7 +290,7 @@ impl Session {
             }
             let pause = match events.state() {
                 SessionState::Connected => interval,
-                // Notice a restored connection soon.
+                // Heartbeats are more frequent now, so that a restored connection is noticed soon.
                 SessionState::Disconnected => period / 4,
                 SessionState::Expired | SessionState::Refused | SessionState::Closed => return,
             };

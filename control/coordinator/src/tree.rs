@@ -79,7 +79,8 @@ impl Data {
     }
 }
 
-/// Changes when a watch of the node must fire; `None` if the node does not exist.
+/// The revision that created a node, and the last one that changed the watched aspect. It changes
+/// exactly when a watch of the node must fire. `None` if the node does not exist.
 pub(crate) type Mark = Option<(i64, i64)>;
 
 /// What a watch observes.
@@ -384,7 +385,8 @@ impl Tree {
     fn below(&self, path: &NodePath) -> impl Iterator<Item = (&String, &Entry)> {
         let prefix = path.prefix();
         let from = self.nodes.range(prefix.clone()..);
-        // The prefix of the root is the root itself.
+        // The prefix of the root, `/`, is also its path. So the root is in the range, and is left
+        // out.
         from.take_while(move |(node, _)| node.starts_with(&prefix)).filter(|(node, _)| *node != "/")
     }
 }

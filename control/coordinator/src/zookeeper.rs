@@ -84,7 +84,7 @@ impl ZooKeeperSession {
             at: addrs.to_owned(),
             has_credentials: credentials.is_some(),
         });
-        // Connecting may have taken long, so the clock restarts here.
+        // Fails early if the server cannot reach its leader, or refuses the credentials.
         let root = NodePath::root();
         connection.session.call("reach", &root, connection.send_heartbeat()).await?;
         if let Some((_, path)) = addrs.split_once('/')
@@ -229,7 +229,7 @@ impl Connection {
             match client.get_and_watch_data(path.as_str()).await {
                 Ok((data, stat, watcher)) => {
                     let node = Node { data, stat: self.stat(&stat, &client) };
-                    return Ok((Some(node), self.fires(watcher)));
+                    return Ok((Some(node), self.watch_from(watcher)));
                 }
                 Err(zk::Error::NoNode) => {}
                 Err(error) => return Err(self.fault(&error, "watch", path)),
@@ -248,7 +248,7 @@ impl Connection {
         loop {
             match client.list_and_watch_children(path.as_str()).await {
                 Ok((children, watcher)) => {
-                    return Ok((Some(sorted(children)), self.fires(watcher)));
+                    return Ok((Some(sorted(children)), self.watch_from(watcher)));
                 }
                 Err(zk::Error::NoNode) => {}
                 Err(error) => return Err(self.fault(&error, "watch the children of", path)),
@@ -266,17 +266,18 @@ impl Connection {
         path: &NodePath,
     ) -> Result<Option<Watch>, CoordinatorError> {
         match client.check_and_watch_stat(path.as_str()).await {
-            Ok((None, watcher)) => Ok(Some(self.fires(watcher))),
+            Ok((None, watcher)) => Ok(Some(self.watch_from(watcher))),
             Ok((Some(_), _)) => Ok(None),
             Err(error) => Err(self.fault(&error, "watch", path)),
         }
     }
 
-    fn fires(&self, watcher: zk::OneshotWatcher) -> Watch {
+    fn watch_from(&self, watcher: zk::OneshotWatcher) -> Watch {
         let fired = async move {
             let event = watcher.changed().await;
             if event.event_type == zk::EventType::Session {
-                // The session has ended, which the watch notices itself.
+                // This event is no change of the node. The session has ended, which
+                // `Watch::changed` reports by itself.
                 std::future::pending::<()>().await;
             }
         };

@@ -151,8 +151,8 @@ pub fn named_processes(receivers: &[String]) -> impl Iterator<Item = Proxy> + '_
 #[must_use]
 pub fn is_receiver(receivers: &[String], proxy: &Proxy) -> bool {
     receivers.iter().any(|receiver| match parse::<Proxy>(receiver.as_bytes()) {
-        Ok(meant) => {
-            meant.id == proxy.id && meant.pid == proxy.pid && meant.start_at == proxy.start_at
+        Ok(named) => {
+            named.id == proxy.id && named.pid == proxy.pid && named.start_at == proxy.start_at
         }
         Err(_) => *receiver == proxy.id,
     })

@@ -235,7 +235,7 @@ where
     R: Message + Default + 'static,
 {
     let (requests, receiver) = mpsc::channel(1);
-    // The new channel has room.
+    // This cannot fail: the channel is new, and has room for one message.
     let _ = requests.try_send(message);
     let request = request(ReceiverStream::new(receiver), token);
     let path = PathAndQuery::from_static(path);
@@ -268,7 +268,7 @@ fn endpoint(addr: &str, timeouts: Timeouts) -> Result<Endpoint, Status> {
         let configured = endpoint.tls_config_with_verifier(config, Arc::new(tls.clone()));
         endpoint = configured.map_err(|error| Status::from_error(error.into()))?;
     }
-    // Pings end a connection over a broken network.
+    // A ping without an answer closes the connection, so that a broken network is noticed.
     Ok(endpoint
         .connect_timeout(timeouts.connect)
         .http2_keep_alive_interval(PING_PERIOD)
@@ -277,6 +277,7 @@ fn endpoint(addr: &str, timeouts: Timeouts) -> Result<Endpoint, Status> {
 
 fn request<T>(message: T, token: Token) -> Request<T> {
     let mut request = Request::new(message);
+    // With this header, a member without a leader refuses the call instead of letting it wait.
     request.metadata_mut().insert("hasleader", AsciiMetadataValue::from_static("true"));
     if let Some(token) = token {
         request.metadata_mut().insert("token", token);

@@ -73,7 +73,8 @@ impl Connection {
             Change::Delete { path, .. } => Some(path),
             _ => None,
         });
-        // Reads one more key than this transaction can delete: each change may delete a node and its counter.
+        // Each change may delete a node and its counter. Reading one key more than that is enough
+        // to show whether a node still has a child afterwards.
         let limit = i64::try_from(changes.len() * 2 + 1).unwrap_or(i64::MAX);
         let below =
             deleted.map(|path| RangeRequest { limit, ..RangeRequest::keys_below(&path.prefix()) });
@@ -106,7 +107,8 @@ impl Connection {
                 .unwrap_or(0);
             copy.counters.insert(parent.clone(), kv.map_or(0, |kv| kv.mod_revision));
             if let Some(mut known) = copy.tree.known(&parent) {
-                // Another node may already have this name.
+                // The transaction fails if a node has the name with this number already. So each
+                // further attempt skips one more number.
                 known.children_ever = count + attempt;
                 copy.tree.learn(&parent, known);
             }
@@ -141,6 +143,7 @@ impl Connection {
         for path in named {
             if !copy.nodes.contains_key(path) {
                 // The name of this node comes from the counter, so the node was not read before.
+                // The revision 0 demands that it does not exist.
                 conditions.push(Compare::changed_at(path.as_str(), 0));
             }
             match (copy.tree.known(path), tried.known(path)) {
@@ -164,6 +167,8 @@ impl Connection {
                     writes.push(RequestOp::put(PutRequest { ignore_lease: true, ..put }));
                 }
                 (Some(_), None) => {
+                    // No child may have been created since the read: etcd itself would delete the
+                    // parent.
                     conditions.push(Compare::unchanged_below(&path.prefix(), copy.revision));
                     writes.push(RequestOp::delete(path.as_str()));
                     writes.push(RequestOp::delete(&counter(path)));

@@ -34,10 +34,12 @@ pub(super) async fn children(client: Client, path: NodePath, revision: i64) {
         let Some(key) = kv.key_text() else {
             return false;
         };
+        // A key has the version 1 right after its creation.
         let is_created_or_deleted = event.kind == DELETED || kv.version == 1;
         is_created_or_deleted && (key == path.as_str() || path.child_name(key).is_some())
     };
-    // The range contains the node and all nodes below it. It also contains some other keys, such as `a-b`.
+    // The range contains the node and all nodes below it. For the node `a`, it also contains keys
+    // such as `a-b`, which sort before `a/`. `is_match` leaves these out.
     first(&client, &path, end_of(&path.prefix()), revision, is_match).await;
 }
 
@@ -65,7 +67,8 @@ async fn first(
         false
     };
     loop {
-        // The stream of a member that hangs does not end.
+        // The stream of a member that hangs does not end. So the watch is opened again whenever
+        // another member becomes the current one.
         let mut member = client.member_changes();
         tokio::select! {
             biased;

@@ -86,9 +86,11 @@ impl Members {
                     }
                 });
             }
+            // After a timeout or an error of one member, the loop adds the next member. `Ok(None)`:
+            // all members have failed.
             match timeout(NEXT_MEMBER_DELAY, attempts.join_next()).await {
                 Ok(None) => return Err(failure),
-                Ok(Some(Ok((_, Err(error))))) if !is_answer(&error) => failure = error,
+                Ok(Some(Ok((_, Err(error))))) if !is_final_error(&error) => failure = error,
                 Ok(Some(Ok((index, result)))) => {
                     self.current
                         .send_if_modified(|current| std::mem::replace(current, index) != index);
@@ -113,7 +115,7 @@ fn lacks_leader(error: &Status) -> bool {
 }
 
 /// Whether every member would return this error.
-fn is_answer(error: &Status) -> bool {
+fn is_final_error(error: &Status) -> bool {
     let text = error.message();
     ["etcdserver: ", "auth: "].iter().any(|start| text.starts_with(start))
         && FINAL_ERRORS.iter().any(|part| text.contains(part))

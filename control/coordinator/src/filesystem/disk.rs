@@ -240,6 +240,8 @@ impl Disk {
         let Some(journal) = self.read_own::<Journal>(JOURNAL)? else {
             return Ok(false);
         };
+        // If `data.lck` still has the text of the transaction, no other program has used the
+        // directory since, so the transaction can be completed.
         let is_ours = journal.mark == text;
         if is_ours {
             write_nodes(&self.root, &journal.nodes)?;
@@ -304,7 +306,8 @@ impl Disk {
         }
         let extras = Extras::of(&tree, self.extras.numbers_max);
         let tree = Arc::new(tree);
-        // After an error, `refresh` finds out what was written.
+        // The mark is only put back after a success. So after an error, `refresh` reads the files
+        // again and finds out what was written.
         let mark =
             self.mark.take().ok_or_else(|| io::Error::other("the directory is not locked"))?;
         self.attempted = Some(Arc::clone(&tree));
@@ -328,7 +331,8 @@ impl Disk {
             )
         };
         let files = journal.nodes.len() + usize::from(have_extras_changed);
-        // A single rename needs no journal.
+        // One file that is replaced, created or deleted changes atomically, and needs no journal. A
+        // change between a file and a folder takes two steps.
         let is_atomic = files <= 1 && journal.nodes.iter().all(has_same_type);
         if !is_atomic {
             self.write_own(JOURNAL, journal)?;

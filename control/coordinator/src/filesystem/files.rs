@@ -101,6 +101,7 @@ fn write_temporary<'n>(
 
 fn write_node(root: &Path, path: &NodePath, new: Option<New<'_>>) -> io::Result<()> {
     let file = filesystem_file(root, path);
+    // `None`: nothing exists at this path.
     let is_folder = match fs::symlink_metadata(&file) {
         Ok(metadata) => Some(metadata.is_dir()),
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
@@ -112,7 +113,8 @@ fn write_node(root: &Path, path: &NodePath, new: Option<New<'_>>) -> io::Result<
         && is_folder.is_none()
         && let Some(parent) = path.parent()
     {
-        // Another program may have stored an empty parent as a file.
+        // Another program may have stored an empty parent as a file, which has to become a folder
+        // before it can have a child.
         write_node(root, &parent, Some(New::Folder))?;
     }
     match (new, is_folder) {

@@ -95,7 +95,7 @@ async fn open(
         .map(str::parse)
         .collect::<Result<Vec<BackendAddr>, _>>()
         .map_err(ConnectError::tls_settings)?;
-    // The library panics for other names.
+    // The library panics for a host name that is not valid for TLS, so the names are checked first.
     servers
         .iter()
         .try_for_each(|server| TlsClient::check_name(server.host()))
