@@ -67,7 +67,8 @@ pub async fn check_clients(
     let commands = proxies.iter().flat_map(|report| &report.commands);
     let scripts: BTreeSet<String> =
         commands.filter(|one| one.is_script).map(|one| one.command.to_uppercase()).collect();
-    // The greater risk is reported first.
+    // Keys that move one by one are the greater risk for scripts, so these transfers are checked
+    // before the copies.
     let (copies, others): (Vec<_>, Vec<_>) = transfers.iter().partition(|one| one.is_copy);
     for transfer in others.into_iter().chain(copies) {
         let TransferRequest { source, slots, options, .. } = &transfer.request;
@@ -92,7 +93,8 @@ pub async fn check_clients(
             }
             continue;
         }
-        // Codis servers move all keys of a hash tag together.
+        // Only `MIGRATE` is refused: Codis servers move all keys of a hash tag together, so a
+        // script finds its keys on one server.
         if !transfer.method().await.is_ok_and(|method| method != Method::Migrate) {
             let refusal =
                 transfer.copy_refusal().map(|text| format!("{text}, and ")).unwrap_or_default();
@@ -173,10 +175,10 @@ pub async fn check_request(
     proxies: &[ReadinessReport],
 ) -> Result<(), TransferError> {
     let selectable = proxies.iter().map(|report| report.databases.unwrap_or(DATABASES)).max();
-    let mut stock = Vec::new();
+    let mut with_migrate = Vec::new();
     for transfer in transfers {
         if !transfer.is_copy && prepare::check_servers(transfer).await? == Method::Migrate {
-            stock.push(transfer);
+            with_migrate.push(transfer);
         }
         let (mut source, mut target) = transfer.connect_both().await?;
         check_databases(&mut source, &mut target, selectable.unwrap_or(0)).await?;
@@ -184,7 +186,7 @@ pub async fn check_request(
     // ORDER: the memory is checked before a trial key is written, because a full target would evict another
     // key for it.
     memory::check_fit(transfers, Some(ESTIMATE_TIME)).await?;
-    for transfer in stock {
+    for transfer in with_migrate {
         let (mut source, mut target) = transfer.connect_both().await?;
         trial::check_restore(&mut source, &mut target).await?;
     }
@@ -291,7 +293,9 @@ pub async fn rollback_refusal(transfer: &KeyTransfer) -> Option<String> {
         return Some(reason);
     }
     let reason = unfit(check_rest(&transfer.reversed())).await?;
-    // Sizes are estimates. If the keys fit nowhere, they return to the server that had them.
+    // The keys seem not to fit back into the source. That only refuses the rollback if the rest
+    // fits into the target. If they fit nowhere, they return to the server that had them, because
+    // sizes are only estimates.
     unfit(check_rest(transfer)).await.is_none().then_some(reason)
 }
 

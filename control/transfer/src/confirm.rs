@@ -101,7 +101,9 @@ impl AwaitedReplicas<'_> {
         self.candidates.is_some() || self.in_sync.is_some()
     }
 
-    /// Asks once whether the replicas have everything that the primary had when it returned the INFO `goal`.
+    /// Asks once whether the replicas have everything that the primary had when it returned the
+    /// INFO `goal`. A primary without a replica that could take over is confirmed at once, unless
+    /// an in-sync set has to confirm.
     pub(crate) async fn confirm(
         self,
         primary: &mut ServerConn,
@@ -145,7 +147,8 @@ pub(crate) async fn await_replicas<'d>(
     }
     loop {
         let mut now = awaited();
-        // An operator may have removed the last candidate, which stays connected.
+        // An operator may have removed the last candidate, which stays connected. Without a list,
+        // `confirm` would fall back to WAIT and still wait for it. So it gets an empty list.
         now.candidates = now.candidates.or_else(|| were_named.then(Rc::default));
         let unconfirmed = match now.confirm(primary, &goal, context).await? {
             Err(unconfirmed) if keeps_waiting(begun.elapsed(), &unconfirmed.reason) => unconfirmed,
@@ -153,7 +156,8 @@ pub(crate) async fn await_replicas<'d>(
         };
         sleep(begun.elapsed().min(PAUSE_MAX)).await;
         if unconfirmed.state == State::Missing {
-            // A primary begins a new history for its first replica.
+            // A primary begins a new history for its first replica, which then never matches the
+            // old goal. So the goal is read again.
             goal = primary.info("replication").await?;
         }
     }
@@ -186,6 +190,7 @@ impl Replicas {
     async fn best_state(&self, context: &TransferContext, primary: &str) -> State {
         let mut last = self.last.take();
         let mut candidates = self.candidates.borrow().clone();
+        // The replica that has confirmed last is asked first, because its connection is still open.
         candidates.sort_by_key(|addr| last.as_ref().is_none_or(|last| last.addr() != addr));
         let mut best = State::Excluded;
         for addr in candidates {
@@ -242,7 +247,8 @@ impl ReadReplicas {
                 Ok(_) => State::Excluded,
                 Err(_) => State::Missing,
             };
-            // An address in INFO need not be reachable from here.
+            // A replica that does not answer only delays the switch if the driver has named it. An
+            // address from INFO need not be reachable from here.
             if state == State::Behind || (state == State::Missing && named.is_some()) {
                 return Ok(Some(format!(
                     "it waits until the replica {addr} has the copy, because clients may read \

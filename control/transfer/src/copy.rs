@@ -29,7 +29,9 @@
 //! | `verify.rs`    | compares values on both servers                                  |
 //! | `leftovers.rs` | deletes the keys of slots on a server that does not serve them   |
 //!
-//! To cancel a copy, drop it. After an error it cannot continue. In both cases the targets have leftovers.
+//! A *hold* is the time in which the slots are locked for the switch. A *round* applies all changes
+//! that the source has executed so far. To cancel a copy, drop it. After an error it cannot
+//! continue. In both cases the targets have leftovers.
 //!
 //! Bounds: [`HOLD_MAX`] for the time in which clients wait. Each file states its own bounds on memory.
 
@@ -107,7 +109,8 @@ const IDLE_PAUSE: Duration = Duration::from_millis(50);
 const HOLD_DELAY_MIN: Duration = Duration::from_millis(500);
 const HOLD_DELAY_MAX: Duration = Duration::from_secs(10);
 
-/// A proof is valid for this time, or for as long as it has taken.
+/// A comparison of all names is valid for this time, or for as long as it has taken if that is
+/// longer.
 const VALIDITY_MIN: Duration = Duration::from_secs(10);
 
 /// A replica that passes on no marker in this many holds in a row is not read again.
@@ -189,7 +192,9 @@ impl SlotCopy {
             let reason = self.follower.awaited_replica().await?;
             self.waits(reason.as_deref());
             if reason.is_some() {
-                // Large keys are not what delays the switch.
+                // Keys that keep changing are read again and again while the copy waits for a
+                // replica. That must not use up their limit of reads, because they are not what
+                // delays the switch.
                 self.follower.large_reads.clear();
             }
             if reason.is_some() || Instant::now() < not_before {
@@ -253,6 +258,10 @@ impl SlotCopy {
         &mut self,
         unlock: impl Future<Output = ()>,
     ) -> Result<Option<Vec<Replicated>>, TransferError> {
+        debug_assert!(
+            self.proven_until.is_some(),
+            "M-6: slots only switch after `catch_up` has compared the names of all keys"
+        );
         self.follower.phase = CopyPhase::Holding;
         self.follower.report();
         let ticks = Rc::clone(&self.follower.feed.ticks);

@@ -259,6 +259,7 @@ impl KeyImport {
         let extra = self.extra_libraries().await?;
         for (index, source) in self.sources.iter_mut().enumerate() {
             for target in &mut source.follower.replay.targets {
+                // All sources write to the same groups, so only the first one clears them.
                 if index == 0 {
                     for name in &extra {
                         // This request fails if only another group has the library, so its reply is ignored.
@@ -275,6 +276,7 @@ impl KeyImport {
             follower.copy_snapshot().await?;
             follower.phase = CopyPhase::Following;
             copying.set(copying.get() - 1);
+            // A source whose snapshot is complete follows its changes until the others are, too.
             while copying.get() > 0 {
                 follower.keep_up().await?;
                 sleep(IDLE_PAUSE / 5).await;
@@ -302,7 +304,7 @@ impl KeyImport {
     pub async fn changed(&self) {
         sleep(ROUND_PAUSE).await;
         let changes = self.sources.iter().map(|source| Box::pin(source.follower.changed()));
-        // An idle source is examined, too.
+        // The wait has a limit, so that a source without changes is still checked regularly.
         let _ = timeout(IDLE_PAUSE, select_all(changes)).await;
     }
 

@@ -59,7 +59,8 @@ const WAIT_MS_MAX: u64 = 30_000;
 const GATHERED_KEYS_MIN: u64 = 500;
 const GATHERED_PART: u64 = 10;
 
-/// Requests wait for three times the expected time, within these limits.
+/// The shortest and the longest time for which requests wait for pending rules. Within these
+/// limits, it is three times the expected duration of the change.
 const PATIENCE_MS: [u32; 2] = [15_000, 90_000];
 
 /// What a proxy reports about its clients.
@@ -281,7 +282,8 @@ impl RuleChange<'_> {
                 .map_err(ServerError::Unfit)?;
             let found = self.search(Goal::New, None).await?;
             check_versions(&found, proxies)?;
-            // The plan may have seen only a part of the keys.
+            // The plan may have seen only a part of the keys, so the complete search is checked for
+            // hidden keys again.
             let is_expected = is_confirmed || self.repairs_script(proxies);
             if let Some(risk) = found.risk_of_hidden()
                 && !is_expected

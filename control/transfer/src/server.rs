@@ -279,13 +279,13 @@ impl ServerConn {
         if !keys.is_empty()
             && self.ask(&request(b"UNLINK"), ANSWER_TIMEOUT).await?.as_error().is_some()
         {
-            // UNLINK needs Redis 4.0.
+            // UNLINK needs Redis 4.0, so DEL is tried after an error.
             self.expect(&request(b"DEL")).await?;
         }
         Ok(())
     }
 
-    /// Whether the connection is open.
+    /// Whether the connection can take a request: it is open, and no earlier request has failed.
     pub(crate) fn is_idle(&mut self) -> bool {
         !self.is_broken && self.client.is_idle()
     }

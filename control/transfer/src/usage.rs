@@ -26,8 +26,8 @@ const COMMANDS: [&[u8]; 3] = [b"MEMORY", b"TYPE", b"PTTL"];
 /// The elements of a key that a server looks at. Its default of five misses uneven ones, and all of them would block it.
 const SAMPLES: &[u8] = b"100";
 
-/// A database with fewer keys is read so far by the first batches that its keys are not a fair sample of all
-/// keys.
+/// A database with fewer keys counts as small. The first batch already reads a large part of it, so
+/// its keys would have too much weight in a sample of all keys.
 const SMALL_DATABASE_KEYS: u64 = 10_000;
 
 /// What the measurements of several servers share.
@@ -59,7 +59,8 @@ impl KeyMeter {
         );
         let small_below = key_counts().max().unwrap_or(0).min(SMALL_DATABASE_KEYS);
         let mut rate = RateLimiter::new(self.keys_per_second, 0);
-        // All databases advance together, so that an estimate has its share of each.
+        // The database with the smallest scanned fraction is next, so that an estimate has its
+        // share of each. The shift by 16 bits keeps that fraction from being rounded to 0.
         while let Some((database, scan)) = scans
             .iter_mut()
             .filter(|(_, scan)| !scan.is_over())
@@ -74,7 +75,8 @@ impl KeyMeter {
             let begun = Instant::now();
             conn.select(database.index).await?;
             let keys = scan.next_keys(&mut conn).await?;
-            // An empty batch is work for the server, too.
+            // A batch counts as at least 100 keys, because an empty one is work for the server,
+            // too.
             rate.moved(keys.len().max(100) as u64, 0, begun);
             add(&mut conn, &keys, tally, database.keys < small_below).await?;
         }

@@ -25,7 +25,8 @@ pub(super) fn check_replayable(
     if let Some(reason) = script_refusal(args, addr, version) {
         return Err(unfit(reason));
     }
-    // The patterns of SORT name further keys.
+    // A pattern of `SORT` reads further keys that the command does not name. A load could not put
+    // them into the family of the change.
     let is_pattern = |at| {
         (args.is_word(at, "by") || args.is_word(at, "get"))
             && args.get(at + 1).is_some_and(|pattern| pattern.contains(&b'*'))
@@ -128,6 +129,7 @@ impl ChangedKeys {
                 self.parents.push(number);
             }
             let family = self.family(number);
+            // Joins the family of this key to that of the first key of the change.
             if let Some(parent) = self.parents.get_mut(family) {
                 *parent = *first.get_or_insert(family);
             }
@@ -151,6 +153,8 @@ impl ChangedKeys {
 
     /// Gives each family the target of one of its keys, after the last change. `target_of` returns `None` for unwanted keys.
     pub(super) fn place(&mut self, target_of: impl Fn(u32, &[u8]) -> Option<usize>) {
+        // Points each number directly at the one that stands for its family. `stage_of` relies on
+        // that.
         self.parents = (0..self.parents.len()).map(|number| self.family(number)).collect();
         for (name, (number, databases)) in &self.names {
             let target = databases.iter().find_map(|database| target_of(*database, name));

@@ -17,6 +17,7 @@ pub(super) struct KeyCounter<'a> {
 }
 
 impl Visitor for KeyCounter<'_> {
+    /// Counts the key. Returns `None`, so that its value is skipped.
     fn destination(&mut self, database: u32, name: &[u8]) -> Option<RdbFormat> {
         self.keys += 1;
         if self.part.is_some_and(|part| part.is_stray(database, name)) {

@@ -41,7 +41,8 @@ pub(super) struct ValueDigest {
     has_parts: bool,
 }
 
-/// The hash of anything, within this process.
+/// The hash of a value. It may only be compared within this process, because the algorithm of
+/// `DefaultHasher` may change.
 pub(super) fn hash_of(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
@@ -89,6 +90,8 @@ impl Visitor for KeyDigests<'_> {
             }
             ValuePart::End { .. } => {
                 let value = take(&mut self.value);
+                // A hash whose fields all expire soon has no parts, and is left out like an
+                // expiring key.
                 if value.has_parts && !expires_soon(key.deadline) {
                     let content = (value.ordered.finish(), value.unordered);
                     (self.found)(key, hash_of((key.database, &key.name, key.deadline, content)));

@@ -138,10 +138,12 @@ impl CheckedFile {
         }
         let mut file = BufReader::new(File::open(path).map_err(|cause| error(&cause))?);
         let checksum = Checksum::default();
-        let is_packed = expected.is_none()
+        // Only a plain RDB file may be compressed. The files of a backup, which have an expected
+        // size and checksum, never are.
+        let is_gzip = expected.is_none()
             && file.fill_buf().map_err(|cause| error(&cause))?.starts_with(GZIP_START);
         let file: Box<dyn Read> =
-            if is_packed { Box::new(MultiGzDecoder::new(file)) } else { Box::new(file) };
+            if is_gzip { Box::new(MultiGzDecoder::new(file)) } else { Box::new(file) };
         Ok(Self { file, path: path.to_owned(), expected: expected.cloned(), checksum, bytes: 0 })
     }
 
@@ -186,7 +188,8 @@ impl SnapshotFile {
     pub(super) fn read(&mut self, visitor: &mut impl Visitor) -> Result<bool, TransferError> {
         self.buffer.clear();
         let has_more = self.file.read(&mut self.buffer)?;
-        // The RDB versions 1 to 4 have no checksum.
+        // The RDB versions 1 to 4 are refused, because they have no checksum that would show
+        // damage. The version is in the first read of the file.
         if self.file.bytes <= READ_BYTES
             && (b'1'..=b'4')
                 .any(|digit| self.buffer.starts_with(&[b"REDIS000".as_slice(), &[digit]].concat()))

@@ -77,7 +77,7 @@ pub struct KeyLoad {
     spool: Spool,
     /// A separate connection for asking about the commands of modules, because the connections of the writer
     /// have requests in flight.
-    guide: Option<ServerConn>,
+    command_conn: Option<ServerConn>,
     commands: OtherCommands,
 }
 
@@ -125,7 +125,7 @@ impl KeyLoad {
             libraries: Default::default(),
             route,
             spool: Spool::new(directory),
-            guide: None,
+            command_conn: None,
             commands: Default::default(),
         })
     }
@@ -154,11 +154,13 @@ impl KeyLoad {
         if let Some(changes) = described_by_table(database, request, args, &forms(version)) {
             return Ok(changes);
         }
-        let guide = match self.guide.take_if(|guide| guide.is_idle()) {
-            Some(guide) => guide,
+        let conn = match self.command_conn.take_if(|conn| conn.is_idle()) {
+            Some(conn) => conn,
             None => first.transfer.connect(first.conn.addr()).await?,
         };
-        Ok(vec![self.commands.describe(database, request, args, self.guide.insert(guide)).await?])
+        Ok(vec![
+            self.commands.describe(database, request, args, self.command_conn.insert(conn)).await?,
+        ])
     }
 
     /// Reads the recorded changes of `part`. Returns the keys that they concern, and the newer commands that
@@ -176,7 +178,9 @@ impl KeyLoad {
             for change in self.changes_of(database, request, &args).await? {
                 let name = change.command.split('|').next().unwrap_or_default();
                 let Some((first, _)) = change.keys.first() else {
-                    // The commands of modules have their key first.
+                    // No server knows a key of this change, so it cannot be repeated. Commands of
+                    // modules have their key first, so that argument is taken for the key that
+                    // would be wrong.
                     let key = args.get(1).unwrap_or_default();
                     if route(database, key).is_some() {
                         let reason = format!(
@@ -345,6 +349,8 @@ impl KeyLoad {
         stage: Stage,
         time: u64,
     ) -> Result<(), TransferError> {
+        // Without ABSTTL, the argument is a time to live, which begins at the moment of the backup.
+        // 0 means no deadline.
         let base = if option(args, 4, &["absttl"]).is_some() { 0 } else { time };
         let deadline = number(args, 2).filter(|ttl| *ttl > 0).map(|ttl| ttl.saturating_add(base));
         let key = KeyHeader { database, name: args.get(1).unwrap_or_default().to_vec(), deadline };
@@ -367,7 +373,9 @@ impl KeyLoad {
         }
     }
 
-    /// Gives changed keys their names and their deadlines.
+    /// Gives changed keys their real names and their deadlines. A key is renamed if it stays on the
+    /// server of its family and no field has a shifted deadline. Otherwise it is read with DUMP and
+    /// written again. An unwanted key of the family is deleted.
     async fn publish(
         &mut self,
         mut keys: Vec<(u32, &[u8], Stage)>,
@@ -407,6 +415,10 @@ impl KeyLoad {
         &mut self,
         keys: &[(u32, &[u8], Stage)],
     ) -> Result<Vec<Option<Option<u64>>>, TransferError> {
+        debug_assert!(
+            keys.is_sorted_by(|one, next| (one.0, one.2.target) == (next.0, next.2.target)),
+            "a key that is looked up on another server or database would count as deleted"
+        );
         let Some(&(database, _, Stage { target, .. })) = keys.first() else {
             return Ok(Vec::new());
         };
@@ -422,6 +434,7 @@ impl KeyLoad {
         keys.iter().for_each(|(.., stage)| questions.push(&[command, &staging_name(stage.number)]));
         let replies = conn.ask_all(&questions).await?;
         let deadline = |reply| match check_reply(conn, "PTTL", Some(reply))?.as_integer() {
+            // -2: the key does not exist. -1, which is no `u64`: it has no deadline.
             Some(-2) => Ok(None),
             time => Ok(Some(
                 time.and_then(|millis| u64::try_from(millis).ok())

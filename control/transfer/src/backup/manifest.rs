@@ -16,8 +16,10 @@ use serde::{Deserialize, Serialize};
 /// The file name of the manifest in the directory of a backup.
 pub const MANIFEST_NAME: &str = "manifest.json";
 
-/// Format 3 is only for backups with `best_effort`, which earlier versions would take for complete ones.
+/// The newest format that this version reads. It is only written for backups with `best_effort`, so
+/// that earlier versions refuse these instead of taking them for complete ones.
 pub(super) const FORMAT: u64 = 3;
+/// The text of the field `values`, which tells a reader of the manifest how values are saved.
 pub(super) const VALUES: &str = "as stored on the servers: compressed values stay compressed";
 
 const BYTES_MAX: u64 = 8 << 20;
@@ -126,7 +128,7 @@ impl Manifest {
         struct Version {
             format: u64,
         }
-        // Editors add a byte order mark.
+        // An editor may have added a byte order mark, which the JSON parser would refuse.
         let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
         let damaged = |error| format!("it is damaged: {error}");
         let Version { format } = serde_json::from_slice(bytes).map_err(damaged)?;

@@ -64,6 +64,8 @@ impl Manifest {
     ) {
         let expands = facts.map(|facts| &facts.expand_values);
         let saved = self.facts.as_ref().map(|facts| &facts.expand_values);
+        // There is no risk if no proxy of the saved product had compression, or if all proxies of
+        // this one have it. Only a certain mismatch is a refusal; an unknown setting is a warning.
         let is_plain = saved == Some(&BTreeSet::from([Some(false)]));
         if !is_plain && expands != Some(&BTreeSet::from([Some(true)])) {
             let is_known =

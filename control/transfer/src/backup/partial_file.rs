@@ -66,6 +66,7 @@ impl Drop for PartialFile {
     }
 }
 
+/// The error for a failed access to a file, with its path.
 pub(super) fn of_file(path: &Path, error: &io::Error) -> TransferError {
     unfit(format!("`{}`: {error}", path.display()))
 }

@@ -135,7 +135,9 @@ impl KeySave {
             .await
             .map_err(|_| failed("a primary has not forked in time".to_owned()))??;
         for (index, GroupLink { addr, link, .. }) in self.links.iter().enumerate() {
-            // The first replica of a server gives it a new history.
+            // A snapshot from before the held position would lack writes. Offsets can only be
+            // compared within one history. A server begins a new history for its first replica, so
+            // a snapshot in another history counts as new, too.
             let is_new = |(start, held): (&StreamPosition, &StreamPosition)| {
                 start.history != held.history || start.offset >= held.offset
             };
@@ -217,7 +219,8 @@ impl<'a> Attempt<'a> {
             synced.map_err(|error| of_file(directory, &error))
         };
         let files = self.files.take();
-        // A full disk may only show now, and no file has its name yet.
+        // A full disk may only show when a file is synced. So all files are synced before any is
+        // renamed: after an error, all of them are still partial and get deleted.
         for file in &files {
             file.file.sync_all().map_err(|error| of_file(&file.path, &error))?;
         }
@@ -236,7 +239,8 @@ impl<'a> Attempt<'a> {
         let (snapshot, extras) = self.save_snapshot(&mut link, group).await?;
         let (file, bytes) = self.save_changes(&mut link, index, group).await?;
         drop(link);
-        // Redis 8 has a module even if no key uses it. Recorded changes may use any.
+        // The manifest only lists modules that the data may need, because Redis 8 has a module even
+        // if no key uses it. Recorded changes may use any module.
         let uses_modules = extras.has_module_values || extras.keys_with_metadata > 0 || bytes > 0;
         if !uses_modules && modules.indexes.is_empty() {
             modules.names.clear();
@@ -309,6 +313,8 @@ impl<'a> Attempt<'a> {
                 .borrow_and_update()
                 .as_ref()
                 .map(|moment| moment.positions.get(index).cloned());
+            // `None`: the moment is not chosen yet. `Some(None)`: the moment is not in the stream
+            // of this link. Otherwise the number of bytes from the snapshot to the moment.
             let len = end.map(|end| {
                 end.filter(|position| position.history == start.history)?
                     .offset

@@ -141,6 +141,8 @@ impl KeyLoad {
             return Ok(RestoreProof { equal });
         }
 
+        // A sum does not say which key differs. So the files are read again, to name the keys whose
+        // sums are not 0.
         let mut suspects = NamedKeys::default();
         let mut name = |key: &KeyHeader, _| {
             if sums.get(bucket_of(key)) != Some(&0) {

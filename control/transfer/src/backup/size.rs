@@ -74,7 +74,8 @@ impl ProductSize {
             return self.bytes / MEMORY_PER_FILE_BYTE;
         };
         let scaled = u128::from(last.bytes) * u128::from(self.keys) / u128::from(last.keys);
-        // The values may have shrunk since.
+        // The values may have shrunk since the last backup, so the estimate is limited to their
+        // memory now.
         u64::try_from(scaled).unwrap_or(u64::MAX).min(self.bytes)
     }
 }

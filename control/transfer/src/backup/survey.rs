@@ -103,7 +103,7 @@ struct Survey<'a> {
     commands: BTreeSet<(usize, Vec<u8>)>,
     samples: Samples,
     /// The changed keys that the snapshot has.
-    met: BTreeSet<(u32, usize)>,
+    changed_in_snapshot: BTreeSet<(u32, usize)>,
     expired: u64,
     libraries: Libraries,
 }
@@ -146,7 +146,7 @@ impl Visitor for Survey<'_> {
             self.commands.insert((self.target, b"hpexpireat".to_vec()));
         }
         let stage = self.changed.stage_of(key.database, &key.name);
-        self.met.extend(stage.map(|stage| (key.database, stage.number)));
+        self.changed_in_snapshot.extend(stage.map(|stage| (key.database, stage.number)));
         if stage.is_none() && key.deadline.is_some_and(|deadline| deadline <= self.now) {
             self.expired += 1;
             return;
@@ -179,7 +179,8 @@ impl Visitor for Survey<'_> {
 #[derive(Default)]
 struct Totals {
     plan: LoadPlan,
-    /// For each target: its databases with keys, those that it needs, and the bytes that it needs.
+    /// For each target: the databases in which it has keys, the databases that get keys from the
+    /// load, and the bytes of the keys that it does not have yet.
     targets: Vec<(Vec<u32>, BTreeSet<u32>, u64)>,
     /// The hashes of the keys, if they can be in several files.
     hashes: Option<BTreeSet<u64>>,
@@ -316,7 +317,7 @@ impl KeyLoad {
             has_oversized_value: false,
             commands,
             samples: Samples::new(),
-            met: Default::default(),
+            changed_in_snapshot: Default::default(),
             expired: 0,
             libraries: Default::default(),
         };
@@ -337,7 +338,9 @@ impl KeyLoad {
         self.check_needs(&survey, &mut totals.plan.remarks).await?;
         let mut created = changed
             .staged()
-            .filter(|(database, _, stage)| !survey.met.contains(&(*database, stage.number)))
+            .filter(|(database, _, stage)| {
+                !survey.changed_in_snapshot.contains(&(*database, stage.number))
+            })
             .peekable();
         while created.peek().is_some() {
             let found = created.by_ref().take(1000).filter_map(|(database, name, _)| {
@@ -389,7 +392,8 @@ impl KeyLoad {
         }
         let targets = self.writer.targets.iter_mut().zip(&mut totals.targets);
         for (index, (target, (used, needed, sum))) in targets.enumerate() {
-            // Sending keeps the connection from being idle.
+            // This sends no keys, but checks the target from time to time. So the server does not
+            // close the connection as idle.
             target.send().await?;
             let own = Vec::from_iter(found.iter().filter(|entry| entry.target == index));
             for own in own.chunk_by(|one, two| one.key.0 == two.key.0) {
@@ -427,13 +431,15 @@ impl KeyLoad {
         remarks: &mut Remarks,
     ) -> Result<(), TransferError> {
         for ((index, _), (key, payload)) in &survey.samples {
-            // Older servers would store the value, or abort.
+            // Before Redis 6.2, the trial below would store the value or abort the server, so it is
+            // skipped.
             let Some(target) =
                 self.writer.targets.get_mut(*index).filter(|target| target.version.redis >= (6, 2))
             else {
                 continue;
             };
-            // The deadline has passed, so the server only reads the value.
+            // The deadline of 1 ms after 1970 has passed, so the server parses the value without
+            // storing it.
             let request: &[&[u8]] = &[b"RESTORE", &staging_key(0), b"1", payload, b"ABSTTL"];
             if target
                 .conn

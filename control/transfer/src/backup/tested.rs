@@ -49,6 +49,8 @@ fn end_of(form: &str, args: &Args<'_>) -> Option<usize> {
     Some(at)
 }
 
+/// The index after the arguments that `signs` stand for, from `start` on. `None` if a count is
+/// invalid.
 fn skip(signs: &str, args: &Args<'_>, start: usize) -> Option<usize> {
     signs.chars().try_fold(start, |at, sign| {
         let count = || usize::try_from(number(args, at)?).ok().filter(|count| *count <= args.len());

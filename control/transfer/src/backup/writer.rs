@@ -56,6 +56,7 @@ pub(super) fn staging_name(number: usize) -> Vec<u8> {
 /// Matches all staging names.
 pub(super) fn staging_pattern() -> Vec<u8> {
     let mut pattern = staging_name(0);
+    // The low 48 bits are the number of the key: 12 hex digits. The rest comes from `FIRST_NUMBER`.
     pattern.truncate(pattern.len() - 48 / 4);
     pattern.push(b'*');
     pattern
@@ -93,12 +94,14 @@ impl Loaded {
         match reply {
             _ if is_taken => {
                 self.kept += 1;
-                // A worker that returns early touches queues and counters first, and would silently reset them.
+                // With `Refuse`, the check has found none of the keys. So a client has created this
+                // one since.
                 if existing == Existing::Refuse {
                     self.overtaken.add(|| named(*database, name));
                 }
             }
             Value::Simple(_) | Value::Integer(1) => self.keys += 1,
+            // The staged key got a deadline in the past just before its RENAME.
             Value::Error(text) if text == "ERR no such key" => self.expired += 1,
             _ => return false,
         }
@@ -155,7 +158,7 @@ pub(super) struct LoadWriter {
     /// The time of a server in milliseconds, and the local instant at which it was read.
     clock: (u64, Instant),
     /// The number of the staging name for the next value without changes that needs several requests.
-    spare: usize,
+    next_staging_number: usize,
     /// Whether the current value is incomplete, so that more pieces follow.
     is_open: bool,
     /// Whether the current hash has a placeholder field, which keeps it from becoming empty.
@@ -177,7 +180,7 @@ impl LoadWriter {
             loaded: Default::default(),
             existing,
             clock,
-            spare: 0,
+            next_staging_number: 0,
             is_open: false,
             has_placeholder: false,
             with_fields: Default::default(),
@@ -196,7 +199,7 @@ impl LoadWriter {
 
     /// The changed keys of the next snapshot have the numbers below `count`.
     pub(super) fn begin_part(&mut self, count: usize) {
-        self.spare = count;
+        self.next_staging_number = count;
         self.with_fields = BTreeSet::new();
     }
 
@@ -263,7 +266,8 @@ impl LoadWriter {
         let at = (place.target(), piece.database);
         let mut spans = take(&mut self.spans);
         let deadline = piece.end.and_then(|end| end.deadline);
-        let number = if let Place::Staged(stage) = place { stage.number } else { self.spare };
+        let number =
+            if let Place::Staged(stage) = place { stage.number } else { self.next_staging_number };
         if let Some(target) = self.targets.get_mut(at.0) {
             target.growth += Growth::of_piece(piece);
         }
@@ -279,7 +283,8 @@ impl LoadWriter {
             }
             let name = staging_name(number);
             let time = self.field_deadline(&args, place);
-            // Expired fields must not empty the key: that would look like an eviction.
+            // A hash disappears with its last field, which `guard_pieces` would take for an
+            // eviction. So a placeholder field without a deadline keeps it until the last piece.
             if self.is_open
                 && !self.has_placeholder
                 && args.is_word(0, "hpexpireat")
@@ -305,7 +310,7 @@ impl LoadWriter {
         match (place, deadline) {
             _ if self.is_open => {}
             (Place::Own { .. }, _) => {
-                self.spare += 1;
+                self.next_staging_number += 1;
                 if let Some((unsent, _)) = self.awaited.get_mut(at.0) {
                     unsent.completed.push(((at.1, piece.key.to_vec()), number, deadline));
                 }
@@ -421,6 +426,7 @@ impl LoadWriter {
             true,
         );
         if !self.replaces() {
+            // RENAMENX leaves the staged key if the name exists already.
             self.push(at, name, &[b"DEL", &staged], false);
         }
     }
@@ -482,6 +488,7 @@ impl LoadWriter {
         };
         let replies = target.collect().await?;
         for ((key, purpose), reply) in in_flight.awaited.drain(..).zip(replies) {
+            // PERSIST has found no deadline, so the cache has evicted the first pieces.
             if purpose == Purpose::Check && reply.as_integer() == Some(0) {
                 self.failed.insert(key);
                 continue;

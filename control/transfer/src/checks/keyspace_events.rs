@@ -9,6 +9,7 @@ const ALL_CLASSES: &str = "g$lshzxe";
 /// Whether a server with the setting `own` publishes every kind of event that a server with `other` does.
 #[must_use]
 pub fn has_events_of(own: &str, other: &str) -> bool {
+    // `A` does not include the channels K and E, nor the classes m, n, o and c.
     let has = |flag| own.contains(flag) || (own.contains('A') && !"KEmnoc".contains(flag));
     // Without K or E, nothing is published.
     !other.contains(['K', 'E']) || other.replace('A', ALL_CLASSES).chars().all(has)

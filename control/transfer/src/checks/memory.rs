@@ -149,6 +149,8 @@ pub(crate) async fn check_fit(
             limit.bytes = u64::MAX;
         }
         let all = ServerMemory::parse(&source.info("memory").await?).used;
+        // The scan is skipped if even all data of the source would fit, and no key can be above the
+        // limit. Several transfers may share a target, so their sizes are always added up.
         let may_not_fit = room.is_some_and(|room| all > room || transfers.len() > 1);
         if !may_not_fit && all <= limit.bytes {
             continue;
@@ -181,6 +183,7 @@ fn too_small(transfer: &KeyTransfer, memory: ServerMemory, needed: u64, room: u6
 /// The memory that a copy may use on a target. It always leaves a reserve, so that the clients of the target
 /// can write.
 pub(crate) fn room_for_copy(memory: ServerMemory) -> Option<u64> {
+    // `room` only subtracts the reserve for a server that evicts.
     ServerMemory { evicts: true, ..memory }.room()
 }
 
@@ -358,7 +361,8 @@ pub(crate) async fn check_eviction(
     if is_allowed {
         return Ok(());
     }
-    // For a moment, the target has the request and the keys.
+    // For a moment, the target holds both the request and the keys in it, so it needs twice their
+    // size.
     let is_full = memory.evicts && memory.room().is_some_and(|room| room < 2 * bytes);
     let state = match evicted {
         0 if is_full => "is nearly full and would evict keys".to_owned(),

@@ -145,6 +145,7 @@ impl SeenConns {
             let conn = self.by_addr.entry(addr).or_default();
             field("name=").clone_into(&mut conn.name);
             field("lib-name=").clone_into(&mut conn.library);
+            // The flags of a replica, of a primary, and of a client in MONITOR mode.
             conn.is_server = field("flags=").contains(['S', 'M', 'O']);
             if has_commands {
                 conn.note_command(field("cmd="));
@@ -164,7 +165,8 @@ impl SeenConns {
             }
             conn.note_command(&word(0).to_lowercase());
         }
-        // The connection of an earlier command may have closed before the list, so that its name is unknown.
+        // Commands before the marker are forgotten. Their connection may have closed before the
+        // first list, so its name is unknown, and it could be one of the proxies.
         if args.is_word(1, MARKER) && !std::mem::replace(&mut self.has_marker, true) {
             self.by_addr.values_mut().for_each(|conn| conn.command = None);
         }
@@ -181,7 +183,7 @@ impl SeenConn {
                     || command.runs_script()
                     || name == "exec"
             }
-            // A command of a module.
+            // An unknown command counts if it has a dot in its name, like those of modules.
             None => name.contains('.'),
         };
         if uses_values

@@ -108,7 +108,8 @@ pub(crate) async fn checked_method(
 
 /// Returns the INFO of a server, after a check that it is not a proxy. The keys of a proxy are those of other servers.
 pub(crate) async fn server_info(conn: &mut ServerConn) -> Result<String, ServerError> {
-    // For the proxies of Codis, an argument is the address of a server.
+    // INFO is sent without a section, because the proxies of Codis take an argument for the address
+    // of a server.
     let info = conn.expect_text("INFO", &[b"INFO"]).await?;
     if info_field(&info, PROXY_FIELD).is_some() {
         let text = format!(
@@ -137,7 +138,7 @@ pub(crate) async fn check_roles(
         return unfit(format!("{source} and {target} are the same server"));
     }
     for (addr, info, what) in [(target, &target_info, "target"), (source, &source_info, "source")] {
-        // Roles change during a promotion.
+        // Roles change during a promotion, so this error counts as temporary.
         if field(info, "role") == "slave" {
             let host = field(info, "master_host");
             let port = field(info, "master_port");

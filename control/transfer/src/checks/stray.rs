@@ -135,6 +135,7 @@ async fn risk(
 ) -> Result<Option<String>, ServerError> {
     let mut compared = Compared::default();
     let searched = timeout(time, compare_all(transfer, slots, &mut compared)).await;
+    // A timeout is no error: the counts so far are reported as incomplete.
     let is_complete = searched.ok().transpose()?.is_some();
     let Compared { all, missing, different } = compared;
     let source = &transfer.request.source;
@@ -289,6 +290,8 @@ async fn find(
             let Some(first) = keys.first() else { continue };
             found.keys.extend(keys.iter().take(NAMED_MAX + 1 - found.keys.len()).cloned());
             let is_refused = transfer.request.options.stray == StrayKeys::Refuse;
+            // The comparison only chooses the advice of a refusal. In the other cases, the first
+            // stray key ends the search.
             let without_copy = if is_refused && source.select(database).await.is_ok() {
                 compare::first_without_copy(&mut target, &mut source, &keys).await?
             } else {

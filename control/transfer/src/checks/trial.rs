@@ -66,7 +66,8 @@ pub(crate) async fn check_restore(
     let database = select_database(source, target).await?.to_string();
     check_permissions(source, &key).await?;
     let dump = with_key(source, &key, ("DUMP", &[b"DUMP", &key])).await?;
-    // `MIGRATE` does not need the permission for `DUMP`.
+    // If `DUMP` is refused, the rest of the check is skipped. That is no obstacle, because
+    // `MIGRATE` does not need this permission.
     let Value::Bulk(dump) = dump else { return Ok(()) };
     // `MIGRATE` sends SELECT on a new connection, also for database 0.
     let selected = target.expect(&[b"SELECT", database.as_bytes()]).await;
@@ -102,7 +103,7 @@ async fn migrate(
     key: &[u8],
     timeout: Duration,
 ) -> Result<(), ServerError> {
-    // A target that hangs would block the source.
+    // `MIGRATE` to a target that hangs would block the source, so the target must answer first.
     target.expect(&[b"PING"]).await?;
     let database = select_database(source, target).await?;
     let replaces = true;

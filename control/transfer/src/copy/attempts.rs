@@ -5,7 +5,8 @@
 //! reason, no attempt begins until an operator resumes the migration (INVARIANT M-8). Outages of servers and
 //! connections are not counted.
 //!
-//! Bounds: [`SHAPES_MAX`] shapes of keys. The number of reasons is that of the error messages.
+//! Bounds: [`SHAPES_MAX`] shapes of keys. A *shape* is a hash of a key's name without its ids
+//! (`replay/key_kind.rs`). The number of reasons is that of the error messages.
 
 use std::collections::BTreeSet;
 
@@ -61,6 +62,8 @@ impl KeyTransfer {
     /// Notes the error with which an attempt has ended. Returns the error for the operator.
     pub(super) fn count_failure(&self, error: TransferError) -> TransferError {
         let TransferError::Unfit { text } = &error else { return error };
+        // Names in backticks and all digits are dropped, so that the same cause gives the same
+        // reason for another key or size.
         let unquoted = text.split('`').step_by(2).flat_map(str::chars);
         let reason = unquoted.filter(|letter| !letter.is_ascii_digit()).collect();
         if self.attempts(|attempts| attempts.reasons.insert(reason)) {

@@ -190,6 +190,7 @@ impl Changes {
                 vec![self.known.describe(database, request, &args, &mut source.conn).await?]
             }
         };
+        // A change without keys, such as FLUSHALL, may concern any key, so it ends the copy.
         if changes.iter().all(|change| !change.keys.is_empty()) {
             return Ok(changes);
         }
@@ -279,6 +280,8 @@ fn described(database: u32, args: &Args<'_>) -> Option<Change<'static>> {
 }
 
 fn effect(command: &Command, args: &Args<'_>) -> Effect {
+    // `unit` is a command or an option of SET. Its name begins with `p` for milliseconds, and ends
+    // with `at` for an absolute time.
     let expiry = |unit: &str, index| {
         let time = number(args, index)?;
         let time = if unit.starts_with('p') { time } else { time.saturating_mul(1000) };

@@ -135,7 +135,9 @@ async fn check_possible(
     if version.redis < (3, 2) {
         return unfit(&format!("{} is older than Redis 3.2", source.addr()));
     }
-    // A Codis server has no other way to a stock server, and may have been changed as the advice says.
+    // Before Redis 5, a server replicates scripts instead of their effects by default, which a copy
+    // cannot repeat. A Codis server is not refused for that: it has no other way to a stock server,
+    // and its operator may have changed the default as `script_refusal` advises.
     if version.redis < (5, 0) && !is_codis(&mut source).await? {
         let calls = source.info("commandstats").await?;
         if ["cmdstat_eval", "cmdstat_evalsha"].iter().any(|name| info_field(&calls, name).is_some())
@@ -145,6 +147,8 @@ async fn check_possible(
     }
     let probed = async {
         check_clocks(&mut source, target).await?;
+        // These calls close no connection. They only show whether the commands of a fence are
+        // permitted.
         target.fence_if(|_| false).await?;
         source.fence_if(|_| false).await?;
         CopySource::connect(transfer, Marking::Messages).await?;

@@ -38,7 +38,8 @@ pub(crate) enum Expiring {
 #[derive(Default)]
 pub(crate) struct ExpiringKeys {
     words: Vec<u64>,
-    /// The hashes of some keys that the source is known to lack.
+    /// The hashes of some keys that the source is known to lack. Each hash has one place, and a
+    /// later one replaces an earlier one.
     deleted: Vec<u64>,
     /// Whether any field has had a deadline. If not, the target may not even support deadlines of fields.
     has_fields: bool,
@@ -56,6 +57,7 @@ impl ExpiringKeys {
         let hash = hash((what, key));
         let mask = (FILTER_BITS >> self.halvings) - 1;
         (0..FILTER_HASHES).map(move |round| {
+            // Double hashing: the upper half of the hash is the step between the bits of a key.
             let bit = hash.wrapping_add(round * (hash >> 32)) & mask;
             (usize::try_from(bit / 64).unwrap_or(0), 1 << (bit % 64))
         })
@@ -67,7 +69,7 @@ impl ExpiringKeys {
             self.deleted = vec![0; DELETED_MAX];
         }
         self.has_fields |= what == Expiring::Fields;
-        // A hash disappears with its last field.
+        // A hash disappears with its last field, so the whole key may expire, too.
         let whole = (what == Expiring::Fields).then(|| self.bits(Expiring::Key, key));
         for (index, bit) in self.bits(what, key).chain(whole.into_iter().flatten()) {
             if let Some(word) = self.words.get_mut(index) {
@@ -101,6 +103,7 @@ impl ExpiringKeys {
     }
 
     fn place_of(&self, key: &KeyId) -> Option<(usize, u64)> {
+        // The lowest bit is set, because 0 marks a free place in `deleted`.
         let hash = (!self.deleted.is_empty()).then(|| hash(key) | 1)?;
         Some((usize::try_from(hash >> 32).ok()? % DELETED_MAX, hash))
     }

@@ -95,6 +95,7 @@ impl Ticks {
         (latest, self.passed_at.get().is_some_and(|earliest| latest > earliest + TICK_GAP_MAX))
     }
 
+    /// Sets a tick on the source once per `period`, until the task is aborted.
     async fn set(&self, transfer: &KeyTransfer, markers: &Markers, period: Duration) {
         let mut kept = None;
         for number in 1.. {
@@ -106,7 +107,8 @@ impl Ticks {
                 && self.sent.borrow().len() < TICKS_MAX
             {
                 let begun = Instant::now();
-                // A message can arrive before its reply.
+                // The feed can receive the message before this task gets the reply to it. So the
+                // tick is recorded before it is sent.
                 if markers.marking == Marking::Messages {
                     self.last_sent.set(number);
                     self.sent.borrow_mut().push_back((number, begun, None));
@@ -177,7 +179,9 @@ impl Feed {
         };
         self.tasks.spawn_local(async move {
             let Err(mut error) = reader.run().await;
-            // The next attempt uses another server.
+            // The next attempt does not use this replica. And if the replica has refused the copy,
+            // another server may allow it: so the refusal is taken back, and the error counts as
+            // temporary.
             if let Some(replica) = replica {
                 reader.transfer.attempts(|attempts| attempts.failed_replicas.insert(replica));
                 if reader.transfer.attempts(|attempts| attempts.refusal.take()).is_some() {

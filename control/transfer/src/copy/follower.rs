@@ -92,7 +92,8 @@ impl Follower {
         }
     }
 
-    /// A position of the source after which the targets have no change.
+    /// A position in the replication stream of the source. The targets have got no change from
+    /// after it.
     pub(crate) fn position(&self) -> Option<StreamPosition> {
         if let Some(scan) = &self.scan {
             return scan.position.clone();
@@ -209,6 +210,8 @@ impl Follower {
                     let changes = self.read(database, request).await?;
                     self.apply(changes);
                 }
+                // This tick was sent after the awaited marker, so the marker should have come
+                // first.
                 CopyRecord::Tick(number) if number > earlier_ticks => {
                     let source = self.source.conn.addr();
                     return Err(failed(format!(

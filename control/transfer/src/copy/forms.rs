@@ -49,6 +49,7 @@ pub(crate) fn rewrite<'a>(
         // Redis itself replicates the forms with a condition as DEL.
         "delex" if args.len() == 2 => with_command(b"DEL"),
         "renamenx" => with_command(b"RENAME"),
+        // The source has executed the COPY, so the target must do so even if it has the key.
         "copy" => vec![[from(0), vec![b"REPLACE"]].concat()],
         "smove" => {
             vec![vec![b"SREM", key, args.get(3)?], vec![b"SADD", args.get(2)?, args.get(3)?]]

@@ -18,8 +18,10 @@ const ROOM_DIVISOR: u64 = 8;
 /// An estimate of the memory that changes need on a target beyond the size of their requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Growth {
-    /// The bytes that are needed unless the values are that large already.
+    /// The bytes that the requests state themselves, such as the offset of SETRANGE. They are
+    /// needed unless the values are that large already.
     pub(crate) named: u64,
+    /// The bytes that are guessed for requests whose effect cannot be computed.
     guessed: u64,
 }
 

@@ -92,7 +92,12 @@ impl Leftovers {
     /// # Errors
     /// A server does not answer or refuses a request, or another driver has ended the deletion.
     pub async fn delete(mut self, slots: &SlotSet) -> Result<(), TransferError> {
-        // Before Redis 5, SCAN can miss keys if the table shrinks.
+        debug_assert!(
+            slots.iter().all(|slot| self.transfer.request.slots.contains(slot)),
+            "`connect` has only ended the writers of the transfer's slots"
+        );
+        // Before Redis 5, SCAN can miss keys if the table shrinks, which the deletions cause. Such
+        // a server is scanned again until a scan finds nothing.
         let is_exact = ServerVersion::of(&mut self.conn).await?.redis >= (5, 0);
         let mut deleted = 0;
         for _ in 0..PASSES_MAX {

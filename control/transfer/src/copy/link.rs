@@ -87,7 +87,7 @@ pub(crate) struct ReplicaLink {
     /// When the next acknowledgement is sent.
     next_ack: Option<Instant>,
     /// Whether the server may be waiting for an acknowledgement of its snapshot.
-    is_waiting: bool,
+    awaits_snapshot_ack: bool,
     /// Ends when the server begins to shut down.
     shutdown: LocalBoxFuture<'static, ()>,
 }
@@ -101,7 +101,8 @@ impl ReplicaLink {
         content: Content,
     ) -> Result<Self, ServerError> {
         let mut conn = transfer.connect(addr).await?;
-        // Older servers wait for no replica.
+        // Before Redis 7, a server that shuts down waits for no replica, so the link need not watch
+        // for a shutdown.
         let shutdown = if version.redis >= (7, 0) {
             if shuts_down(&mut conn).await? {
                 return Err(ServerError::Unlinked {
@@ -138,7 +139,7 @@ impl ReplicaLink {
             start: None,
             limit: None,
             next_ack: None,
-            is_waiting: false,
+            awaits_snapshot_ack: false,
             shutdown,
         })
     }
@@ -174,6 +175,8 @@ impl ReplicaLink {
         Ok(())
     }
 
+    /// Reads the next line: the header of a snapshot, or as the inner `Err` any other line, such as
+    /// `+FULLRESYNC` or an error reply.
     async fn read_line(&mut self) -> Result<Result<SnapshotLimit, String>, ServerError> {
         loop {
             let (used, line) = SnapshotLimit::read(&self.unread);
@@ -199,16 +202,18 @@ impl ReplicaLink {
                     (len, *left == 0)
                 }
                 Some(SnapshotLimit::Mark(mark)) => {
-                    self.is_waiting = self.unread.ends_with(mark);
-                    (arrived.saturating_sub(mark.len()), self.is_waiting)
+                    // The last bytes are held back, because they may be the beginning of the end
+                    // mark.
+                    self.awaits_snapshot_ack = self.unread.ends_with(mark);
+                    (arrived.saturating_sub(mark.len()), self.awaits_snapshot_ack)
                 }
                 None => (0, true),
             };
             let piece = self.unread.split_to(len);
-            if self.is_waiting {
+            if self.awaits_snapshot_ack {
                 self.unread.clear();
             }
-            if is_last && (self.is_waiting || self.start.is_some()) {
+            if is_last && (self.awaits_snapshot_ack || self.start.is_some()) {
                 self.next_ack = Some(Instant::now());
             }
             if len > 0 || is_last {
@@ -234,7 +239,7 @@ impl ReplicaLink {
         while Instant::now() < deadline {
             if self.next_ack.is_some_and(|time| time <= Instant::now()) {
                 self.send(ACK).await?;
-                let period = if self.is_waiting { FIRST_ACK_PERIOD } else { ACK_PERIOD };
+                let period = if self.awaits_snapshot_ack { FIRST_ACK_PERIOD } else { ACK_PERIOD };
                 self.next_ack = Some(Instant::now() + period);
             }
             let mut socket = (&mut self.socket).take(READ_BYTES as u64);
@@ -251,7 +256,7 @@ impl ReplicaLink {
             match read {
                 Ok(Ok(0)) => return Err(self.lost(&"the server closed the connection")),
                 Ok(Ok(_)) => {
-                    self.is_waiting = false;
+                    self.awaits_snapshot_ack = false;
                     if self.start.is_none() {
                         self.next_ack = None;
                     }
@@ -308,7 +313,8 @@ async fn shutdown_of(transfer: KeyTransfer, addr: BackendAddr) {
 
 fn snapshot_position(line: &str) -> Option<StreamPosition> {
     let (history, offset) = line.strip_prefix("+FULLRESYNC ")?.split_once(' ')?;
-    // Offsets are signed, so additions cannot overflow.
+    // The offset is parsed as `i64`, like on the server. So it leaves half the range of a `u64`
+    // free, and additions to it cannot overflow.
     let offset = offset.parse::<i64>().ok()?.try_into().ok()?;
     Some(StreamPosition { history: history.to_owned(), offset })
 }

@@ -155,7 +155,8 @@ pub(crate) async fn lacked_by(
     let request =
         Vec::from_iter([&b"EXISTS"[..]].into_iter().chain(names.iter().map(Vec::as_slice)));
     let mut lacked = Names::new();
-    // A node of Redis Cluster refuses keys of several slots.
+    // One EXISTS for all keys is enough if it finds them all. Otherwise each key is asked for. That
+    // also covers a node of Redis Cluster, which refuses keys of several slots.
     if conn.ask(&request, ANSWER_TIMEOUT).await?.as_integer() == i64::try_from(names.len()).ok() {
         return Ok(lacked);
     }

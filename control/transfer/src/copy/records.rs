@@ -70,6 +70,8 @@ impl<'a> CopyRecord<'a> {
                         | (u8::from(end.is_large) * IS_LARGE)
                         | (u8::from(end.has_field_deadlines) * HAS_FIELD_DEADLINES)
                 });
+                // One field serves both: only the last piece has a deadline, and it allocates
+                // nothing.
                 let number = end.and_then(|end| end.deadline).unwrap_or(allocates);
                 (PIECE | flags, database, number, key, request)
             }
@@ -104,6 +106,7 @@ impl<'a> CopyRecord<'a> {
         let (request, rest) = rest.split_at_checked(u32::from_le_bytes(*request_len) as usize)?;
         let database = u32::from_le_bytes(*database);
         let number = u64::from_le_bytes(*number);
+        // The upper four bits are the flags.
         let record = match kind & 0x0f {
             PIECE => {
                 let end = (kind & IS_LAST != 0).then_some(ValueEnd {

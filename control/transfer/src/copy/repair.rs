@@ -54,6 +54,10 @@ impl Follower {
 
     async fn copy_again(&mut self, suspects: &[Suspect]) -> Result<(), TransferError> {
         let Some(((database, _), _)) = suspects.first() else { return Ok(()) };
+        debug_assert!(
+            suspects.iter().all(|(key, _)| key.0 == *database),
+            "a key that is read in another database would get a wrong value on the target"
+        );
         let source = &mut self.source;
         source.conn.select(*database).await?;
         let first = source.next_marker();
@@ -69,6 +73,7 @@ impl Follower {
         self.replay.watched = suspects.iter().map(|(key, _)| (key.clone(), false)).collect();
         self.apply_until(Goal::Marker(second)).await?;
         let watched = std::mem::take(&mut self.replay.watched);
+        // After the reply to the first marker, each suspect has the three replies of `ask`.
         let (triples, _) = replies.get(1..).unwrap_or_default().as_chunks();
         for (suspect, replies) in suspects.iter().zip(triples) {
             if watched.get(&suspect.0) == Some(&false) {
@@ -153,6 +158,7 @@ impl Follower {
             self.rewrite_count(key, group, value);
             return Ok(());
         }
+        // The key has another type by now, so the whole key is copied instead of the part.
         if value.as_error().is_some_and(|error| error.starts_with("WRONGTYPE")) {
             self.replay
                 .suspects

@@ -107,7 +107,7 @@ impl Replay {
                 let (keys, bytes) = target.copied;
                 target.requests.bytes() >= BYTES_MAX
                     || target.may_fill_up()
-                    || target.transfer.limits.is_batch(keys, bytes)
+                    || target.transfer.limits.fills_batch(keys, bytes)
             })
     }
 
@@ -198,7 +198,8 @@ impl Replay {
         let Change { database, command, request, keys, effect, fields, growth } = change;
         let Some((first, _)) = keys.first().cloned() else { return };
 
-        // A time to live would begin late, and a large key must not expire.
+        // These deadlines are written by a PEXPIREAT of their own. A time to live would begin too
+        // late on the target, and a large key needs the placeholder instead of its deadline.
         let deadline = match effect {
             Effect::Expires(Expiry::At(deadline)) => Some(deadline),
             Effect::Expires(Expiry::After(ttl))
@@ -215,6 +216,8 @@ impl Replay {
         awaited.has_late_deadline = is_late;
         self.note_effect(&awaited.change);
         if !is_replayed {
+            // Nothing is sent, so the index of the target does not matter. `examine` gets no
+            // replies, and makes the written keys suspects.
             return self.awaited.push((0, Awaited::Change(awaited)));
         }
         let deadline = deadline.map(|deadline| self.deadline_on_target(&first, deadline));
@@ -303,7 +306,8 @@ impl Replay {
         }
     }
 
-    /// Replaces the placeholders with the real deadlines.
+    /// Replaces the placeholders with the real deadlines. A change may have removed or replaced a
+    /// placeholder, so PTTL first shows which keys still have one.
     pub(crate) async fn write_withheld_deadlines(&mut self) -> Result<(), TransferError> {
         let with_deadline =
             |(key, deadline): (&KeyId, &Option<u64>)| Some((key.clone(), (*deadline)?));
@@ -360,7 +364,8 @@ pub(crate) fn check_piece(
     key: &KeyId,
     reply: Option<&Value>,
 ) -> Result<(), TransferError> {
-    // A value under a staging name ends together with its last field.
+    // The reply to EXEC is an array, which may contain errors. "no such key" is not one: a hash
+    // under a staging name disappears when its last field expires, and its RENAME then fails.
     let parts = reply.and_then(Value::as_array).unwrap_or_default().iter();
     let inner = parts.filter_map(Value::as_error).find(|error| *error != "ERR no such key");
     match reply.and_then(Value::as_error).filter(|error| !is_temporary(error)).or(inner) {

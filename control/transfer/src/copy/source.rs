@@ -63,6 +63,7 @@ impl ServerVersion {
     }
 }
 
+/// The major and the minor number of a version.
 fn numbers(version: &str) -> (u32, u32) {
     let mut numbers = version.split('.').map(|number| number.parse().unwrap_or(0));
     (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
@@ -206,6 +207,7 @@ impl CopySource {
             && let Err(ServerError::Refused { .. }) =
                 markers.set(&mut conn, Series::Marker, 0).await
         {
+            // Before Redis 7 there are no shard channels, or the user may not use them.
             markers.command = b"PUBLISH";
             markers.set(&mut conn, Series::Marker, 0).await?;
         }

@@ -45,7 +45,8 @@ struct Queue {
     chunks: VecDeque<Chunk>,
     /// The number of chunks that were taken.
     taken: usize,
-    /// The number of the chunk that is reserved for the groups of a stream.
+    /// The number of the chunk that is reserved for the consumer groups of a stream. A snapshot has
+    /// them after the entries, but they are written before.
     open_stream: usize,
     memory_bytes: u64,
     disk_bytes: u64,
@@ -196,6 +197,7 @@ impl Queue {
         {
             last.reserve_exact(records.len().max(CHUNK_BYTES - last.len()));
             last.append(&mut records);
+            // The merged chunk is taken out of the queue, and treated below like new records.
             std::mem::swap(last, &mut records);
             self.chunks.pop_back();
         }

@@ -65,7 +65,8 @@ pub(crate) struct CopyTarget {
     /// The keys that a cache has evicted until the last check.
     pub(crate) evicted: u64,
     memory: ServerMemory,
-    /// The numbers of evictions and of flushes on the target before the copy.
+    /// The numbers of evictions and of flushes on the target before the copy. `None` until the next
+    /// check sets them.
     counts: Option<(u64, u64)>,
     checked_at: Instant,
     posted: Posted,
@@ -202,6 +203,7 @@ impl CopyTarget {
         &mut self,
         requests: &Questions,
     ) -> Result<Vec<Value>, ServerError> {
+        // MULTI and EXEC have replies, too.
         let mut replies = self.conn.replies("copy", requests.count() + 2).await?;
         match replies.pop() {
             Some(Value::Array(executed)) => Ok(executed),
@@ -263,6 +265,7 @@ impl CopyTarget {
         let mut before = *self.counts.get_or_insert((evictions, flushes));
         if self.is_cache() {
             self.evicted = evictions.saturating_sub(before.0);
+            // A cache may evict, so its evictions are counted and do not fail the checks below.
             before.0 = evictions;
         }
         let addr = self.conn.addr();

@@ -115,7 +115,8 @@ enum TrackingError {
 }
 
 impl Reports {
-    /// Returns when all changes so far are reported. With I/O threads, a message can follow the first PONG.
+    /// Returns when all changes so far are reported. It waits for two PINGs, because with I/O
+    /// threads a message can follow the first PONG.
     async fn drain(&self) -> Result<(), TransferError> {
         let wanted = self.pings_wanted.get() + 2;
         self.pings_wanted.set(wanted);
@@ -166,6 +167,7 @@ impl Reports {
         if message.first().and_then(Value::as_str) != Some("invalidate") {
             return Ok(());
         }
+        // After a flush, the message has null instead of a list of names.
         let Some(Value::Array(names)) = message.pop() else {
             return Err(TrackingError::Flushed);
         };
@@ -196,7 +198,9 @@ impl Follower {
         // Some services only track in RESP3, and without a second connection.
         let subscribed = async {
             conn.expect(&[b"HELLO", b"3"]).await?;
-            // A server only limits the output that waits for a subscriber. The user may lack this permission.
+            // The subscription only makes the server limit the output that waits for this
+            // connection, as for any subscriber. A refusal is ignored, because the user may lack
+            // the permission.
             conn.ask(&[b"SUBSCRIBE", b"keyway:import"], ANSWER_TIMEOUT).await?;
             conn.expect(&[b"CLIENT", b"TRACKING", b"ON", b"BCAST"]).await
         };

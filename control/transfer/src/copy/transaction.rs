@@ -40,14 +40,16 @@ impl Follower {
 
     pub(super) async fn apply_transaction(&mut self) -> Result<(), TransferError> {
         let requests = self.transaction.take().unwrap_or_default().requests;
-        let mut held = BTreeSet::new();
+        let mut skipped_keys = BTreeSet::new();
+        // Backwards: finds the keys with a change that cannot be repeated. The earlier changes of
+        // such a key are skipped, too, and so are the other keys that these write.
         if requests.len() > 1 {
             for (database, request) in requests.iter().rev() {
                 for change in self.read(*database, request).await? {
                     if !self.replay.can_repeat(&change)
-                        || written(&change).any(|key| held.contains(key))
+                        || written(&change).any(|key| skipped_keys.contains(key))
                     {
-                        held.extend(written(&change).cloned());
+                        skipped_keys.extend(written(&change).cloned());
                     }
                 }
             }
@@ -56,8 +58,9 @@ impl Follower {
         for (database, request) in &requests {
             let mut changes = self.read(*database, request).await?;
             for change in &mut changes {
-                if change.keys.iter().any(|(key, _)| held.contains(key)) {
-                    held.extend(written(change).cloned());
+                if change.keys.iter().any(|(key, _)| skipped_keys.contains(key)) {
+                    skipped_keys.extend(written(change).cloned());
+                    // Such a change is not sent, and its written keys are copied again.
                     change.effect = Effect::Unknown;
                 }
             }

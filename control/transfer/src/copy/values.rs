@@ -20,10 +20,12 @@ const ZEROS: &[u8] = &[0; 1024];
 /// Records in the order in which they are applied.
 #[derive(Debug, Default)]
 pub(crate) struct Converted {
-    /// The first records of the stream that was open before.
+    /// The record with the consumer groups of the stream that was open before. It belongs before
+    /// the entries, which are in the spool already.
     pub(crate) groups: Option<Vec<u8>>,
     pub(crate) records: Vec<u8>,
-    /// A stream is open from this position on. Its first records are not known yet.
+    /// The entries of an unfinished stream begin at this position. The record with its consumer
+    /// groups belongs there, but a snapshot has the groups after the entries.
     pub(crate) open_stream: Option<usize>,
 }
 
@@ -88,6 +90,7 @@ impl ValueWriter {
             let first = ValuePiece { allocates: len, ..piece(key, &request, None) };
             CopyRecord::Value(first).encode(&mut self.converted.records);
         }
+        // SETRANGE has filled the string with zeros, so a piece of only zeros need not be sent.
         if !bytes.chunks(ZEROS.len()).all(|chunk| ZEROS.starts_with(chunk)) {
             self.write(key, &[b"SETRANGE", &key.name, offset.to_string().as_bytes(), bytes]);
         }
@@ -121,7 +124,8 @@ impl ValueWriter {
         }
     }
 
-    /// Puts the groups of a stream before its entries.
+    /// Puts the consumer groups of a stream before its entries, because their RESTORE replaces the
+    /// whole key.
     fn write_groups(&mut self, key: &KeyHeader, payload: &[u8]) {
         let mut request = Vec::new();
         let mut record = Vec::new();

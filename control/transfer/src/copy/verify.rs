@@ -145,7 +145,8 @@ impl Follower {
                 groups.entry((target, database)).or_default().push(name);
             }
         }
-        // Redis 5 cannot report the whole state of a stream.
+        // Redis 5 cannot report the whole state of a stream. With a limit of 0, every key counts as
+        // large, so only lengths are compared.
         let versions = self.replay.targets.iter().map(|target| &target.version);
         let is_limited = versions.chain([&self.source.version]).any(|version| version.redis.0 == 5);
         if is_limited && depth != Depth::Full {
@@ -179,6 +180,7 @@ impl Follower {
         }
         let mut kinds = conn.ask_all(&questions).await?.into_iter();
         let mut batches = Vec::<ComparedKeys>::new();
+        // Begins as full, so that the first key opens a batch.
         let mut bytes = BYTES_MAX;
         for (name, size) in names.iter().cloned().zip(sizes) {
             if bytes >= BYTES_MAX {
@@ -190,6 +192,7 @@ impl Follower {
                 (Depth::Quick(bytes_max), _) => size > Some(bytes_max),
                 (_, Some("stream")) => true,
                 (_, Some(kind)) if kind != "none" && !COMPARED_TYPES.contains(&kind) => {
+                    // Notes the key as opaque. The result is false: such a key counts as small.
                     !keys.opaque.insert(name.clone())
                 }
                 _ => {

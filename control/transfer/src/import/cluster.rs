@@ -29,6 +29,7 @@ impl ClusterView {
         let mut view = Self::default();
         for line in text.lines().filter(|line| !line.is_empty()) {
             let fields = Vec::from_iter(line.split(' '));
+            // A line has 8 fixed fields, then its slots. Slots in brackets are being resharded.
             let ([id, endpoint, ..], slots) = fields.split_first_chunk::<8>()?;
             let (moving, slots): (Vec<&str>, Vec<&str>) =
                 slots.iter().partition(|word| word.starts_with('['));
@@ -54,7 +55,8 @@ impl ClusterView {
         Some(view)
     }
 
-    /// Whether no key can have changed its node between both views, unless it has returned.
+    /// Whether the same nodes have the same slots in both views, and no resharding is going on in
+    /// the later one. A slot that has left and returned in between is not noticed.
     pub(super) fn is_like(&self, later: &Self) -> bool {
         let owners = |view: &'_ Self| {
             Vec::from_iter(view.primaries.iter().map(|node| (node.id.clone(), node.ranges.clone())))

@@ -57,7 +57,7 @@ impl KeyImport {
                 while !scan.is_over() && found.count <= DUPLICATES_MAX {
                     let names = self.source(index)?.next_keys(database, &mut scan).await?;
                     for Duplicate { other, name, text } in
-                        self.shared(index, database, &names).await?
+                        self.duplicates_of(index, database, &names).await?
                     {
                         found.add(|| text);
                         if rule == Some(DuplicateRule::Drop) {
@@ -65,7 +65,8 @@ impl KeyImport {
                         }
                         self.source(other)?.excluded.add(database, name);
                     }
-                    // A server closes idle connections.
+                    // A server closes idle connections. The flush has no requests, but checks the
+                    // targets from time to time, which keeps their connections in use.
                     for source in &mut self.sources {
                         source.follower.replay.flush().await?;
                     }
@@ -91,7 +92,7 @@ impl KeyImport {
     }
 
     /// The keys among `names` of the source `index` that a later source has, too.
-    pub(super) async fn shared(
+    pub(super) async fn duplicates_of(
         &mut self,
         index: usize,
         database: u32,

@@ -65,6 +65,7 @@ impl KeyImport {
             }
             return Ok(taken);
         }
+        // A snapshot of a source resets its count of changes. After one, the wait is repeated once.
         let mut before = self.wait_quietly().await?;
         if self
             .activities()
@@ -82,7 +83,9 @@ impl KeyImport {
         if !matches!(taken, Finish::Complete) {
             return Ok(taken);
         }
-        // A key that two sources have had for a while leaves no other trace.
+        // In these cases, equal numbers of keys prove nothing, so the values are compared. In a
+        // pool, for example, a key that two sources have had for a while may have a wrong value,
+        // and leaves no other trace.
         let needs_values = self.is_pool
             || self.has_differed
             || self.sources.iter().any(Source::may_change_unseen)

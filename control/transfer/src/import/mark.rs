@@ -61,9 +61,10 @@ impl ImportTargets {
         for (group, conn) in &mut self.0 {
             if is_marked(conn).await? {
                 conn.expect(&[b"FUNCTION", b"DELETE", IMPORT_MARK.as_bytes()]).await?;
-                // If a replica takes over without this change, its driver removes the mark again.
-                let is_early = |time, _: &str| time < REPLICA_TIME_MAX;
-                let _ = await_replicas(conn, context, || replicas(group.id), is_early).await?;
+                // The wait may end without a confirmation: if a replica takes over without this
+                // change, its driver removes the mark again.
+                let keeps_waiting = |time, _: &str| time < REPLICA_TIME_MAX;
+                let _ = await_replicas(conn, context, || replicas(group.id), keeps_waiting).await?;
             }
         }
         Ok(())

@@ -79,7 +79,8 @@ impl FollowedSource {
     /// Whether `origin` continues the history that the product has followed (INVARIANT D-17). Copying from
     /// another history could replace a complete copy with one that lacks changes.
     fn is_continued_by(&self, origin: &Origin) -> bool {
-        // Some services report neither a run id nor a replication id.
+        // The same process with the same history continues it. An unknown history is not compared.
+        // Some services report no run id; then both histories must be known.
         let is_same = origin.run_id == self.run_id
             && !(self.run_id.is_empty() && (self.history.is_none() || origin.history.is_empty()))
             && self
@@ -279,7 +280,7 @@ impl ImportSource {
     /// or only have been detached. The import then does not change to the other one. If it follows that one
     /// already, the returned text names the doubt.
     async fn entrance(&self) -> Result<(Asked, Option<String>), TransferError> {
-        let is_heir = |asked: &Asked| match self.notes.history.as_str() {
+        let has_followed_data = |asked: &Asked| match self.notes.history.as_str() {
             "" => asked.field("cluster_enabled") == "1",
             history => {
                 [asked.field("master_replid"), asked.field("master_replid2")].contains(&history)
@@ -289,9 +290,10 @@ impl ImportSource {
         let is_in_use =
             |asked: &Asked| *asked.conn.addr() == self.addr && !asked.databases.is_empty();
         let is_rival = given.as_ref().is_ok_and(is_in_use);
-        if !given.as_ref().is_ok_and(is_heir) {
+        if !given.as_ref().is_ok_and(has_followed_data) {
             for other in self.notes.others.iter().filter_map(|addr| addr.parse().ok()) {
-                if let Some(heir) = self.primary_behind(&other).await.ok().filter(is_heir) {
+                if let Some(heir) = self.primary_behind(&other).await.ok().filter(has_followed_data)
+                {
                     if is_rival && !self.notes.run_ids.iter().any(|id| id == heir.field("run_id")) {
                         continue;
                     }
@@ -420,7 +422,7 @@ async fn has_sync(mut conn: ServerConn) -> Result<bool, ServerError> {
     let mut questions = Questions::new("PSYNC");
     questions.push(&[b"REPLCONF", b"capa", b"eof"]);
     questions.push(&[b"PSYNC", b"?", b"-1"]);
-    // Some services close the connection instead.
+    // Some services close the connection instead of refusing PSYNC.
     let Ok(replies) = conn.ask_all(&questions).await else { return Ok(false) };
     match replies.last().and_then(|reply| reply.as_error()) {
         Some(error) if is_temporary(error) => Err(conn.refused(&[b"PSYNC"], error)),

@@ -47,8 +47,8 @@ impl KeyImport {
                 let mut scan = self.source(index)?.scan();
                 while !scan.is_over() {
                     let names = self.source(index)?.next_keys(database, &mut scan).await?;
-                    let shared = self.shared(index, database, &names).await?;
-                    for duplicate in shared {
+                    let duplicates = self.duplicates_of(index, database, &names).await?;
+                    for duplicate in duplicates {
                         note(&mut result, || duplicate.text);
                     }
                     self.source(index)?.judge(database, names, &mut result).await?;

@@ -43,7 +43,8 @@ impl BatchSize {
     pub(crate) fn adjust(&mut self, keys: usize, bytes: u64, taken: Duration) {
         if taken > self.time {
             self.keys = (keys / 2).max(1);
-            // With few keys, the bytes have caused the time.
+            // A batch that has used most of the byte limit may have been slow because of its size,
+            // so that limit is halved, too.
             if bytes > self.bytes / 2 {
                 self.bytes = (self.bytes / 2).max(1);
             }

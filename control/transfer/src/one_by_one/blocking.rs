@@ -61,7 +61,8 @@ impl BlockingKeys {
         }
     }
 
-    /// The keys that move before all others: database, name and size.
+    /// The keys that move before all others: database, name and size. Empty unless the driver has
+    /// searched the whole source.
     pub(crate) fn first(&self) -> Vec<(u32, Vec<u8>, u64)> {
         let sizes = self.sizes.borrow();
         if !self.is_searched() {

@@ -63,13 +63,14 @@ const REFUSED_IN_A_ROW_MAX: usize = 16;
 const BIG_KEYS_MAX: usize = 100_000;
 
 /// A key with its size.
-type Sized = (Vec<u8>, u64);
+type SizedKey = (Vec<u8>, u64);
 
 /// Moves every key of the slots that is not larger than the limit.
 pub(crate) async fn move_keys(transfer: &KeyTransfer) -> Result<Transferred, ServerError> {
     let mut target = transfer.connect_target().await?;
     let mut source = transfer.connect_source().await?;
-    // Clients may have loaded functions just before the target got its first slots.
+    // Until the target got its first slots, proxies did not load functions on it. So those that
+    // clients have loaded since the checks are copied now.
     if transfer.request.keeps_target {
         functions::copy(&mut source, &mut target, transfer, Default::default()).await?;
     }
@@ -123,14 +124,15 @@ struct Bulk<'t> {
     size: BatchSize,
     key_limit: KeyLimit,
     /// Keys to move. BOUND: less than a batch, and the result of one SCAN.
-    waiting: VecDeque<Sized>,
+    waiting: VecDeque<SizedKey>,
     /// The big keys of all databases, each with its database and its size.
     big: Vec<(u32, Vec<u8>, u64)>,
     /// The error of a key that the target refused. The other keys are moved.
     refusal: Option<ServerError>,
     refused_in_a_row: usize,
 
-    /// MIGRATE leaves the current keys on the source.
+    /// Whether MIGRATE has the option COPY. The keys then stay on the source until the replicas of
+    /// the target have confirmed them.
     copies: bool,
     /// The source can report deadlines.
     has_deadlines: bool,
@@ -203,13 +205,14 @@ impl Bulk<'_> {
                 return Ok(Transferred::Interrupted);
             }
             let count = self.size.take(self.waiting.iter().map(|(_, size)| *size));
-            let batch: Vec<Sized> = self.waiting.drain(..count.min(self.waiting.len())).collect();
+            let batch: Vec<SizedKey> =
+                self.waiting.drain(..count.min(self.waiting.len())).collect();
             self.migrate(database, &batch).await?;
         }
     }
 
     /// Moves keys by one MIGRATE. If the target refuses one of them, moves each on its own.
-    async fn migrate(&mut self, database: u32, batch: &[Sized]) -> Result<(), ServerError> {
+    async fn migrate(&mut self, database: u32, batch: &[SizedKey]) -> Result<(), ServerError> {
         self.choose_whether_to_copy();
         let bytes = batch.iter().map(|(_, size)| size).sum();
         memory::check_eviction(self.transfer, &mut self.target, bytes).await?;
@@ -218,7 +221,7 @@ impl Bulk<'_> {
             Migrated::Yes => {
                 self.size.adjust(batch.len(), bytes, self.blocked_for);
                 self.refused_in_a_row = 0;
-                if self.copies && !self.release(batch).await? {
+                if self.copies && !self.delete_on_source(batch).await? {
                     return Ok(());
                 }
                 self.transfer.note_moved(batch.len() as u64, bytes);
@@ -234,7 +237,7 @@ impl Bulk<'_> {
                 Ok(())
             }
             Migrated::TargetHasIt => {
-                if self.release(batch).await? {
+                if self.delete_on_source(batch).await? {
                     self.transfer.note_moved(batch.len() as u64, bytes);
                 }
                 Ok(())
@@ -251,7 +254,7 @@ impl Bulk<'_> {
 
     /// Deletes keys at the source: the target's copies are newer or equal. False if the transfer must stop while it
     /// waits for a replica of the target.
-    async fn release(&mut self, batch: &[Sized]) -> Result<bool, ServerError> {
+    async fn delete_on_source(&mut self, batch: &[SizedKey]) -> Result<bool, ServerError> {
         let confirmed = self.transfer.await_replicas(&mut self.target, Side::Target).await?;
         let Some(replicated) = confirmed else { return Ok(false) };
         replicated
@@ -280,9 +283,14 @@ impl Bulk<'_> {
     async fn ask_migrate(
         &mut self,
         database: u32,
-        batch: &[Sized],
+        batch: &[SizedKey],
         timeout_ms: u64,
     ) -> Result<Migrated, ServerError> {
+        debug_assert_eq!(
+            [self.source.database(), self.target.database()],
+            [database; 2],
+            "both servers must have accepted the database, or keys would arrive in another one"
+        );
         let target = &self.transfer.request.target;
         let mut credentials = (self.transfer.context.credentials_of)(target);
         if self.transfer.has_source_user {
@@ -306,7 +314,8 @@ impl Bulk<'_> {
         let begun = Instant::now();
         let answer = self.source.ask(&request, limit).await?;
         self.blocked_for = begun.elapsed();
-        // After the error of one key, the others have arrived.
+        // The deadlines on the target are only corrected if keys have arrived. That is also the
+        // case after an error of the target, which only concerns one of the keys.
         let has_arrivals = answer
             .as_error()
             .map_or(answer.as_str() == Some("OK"), |reply| reply.starts_with(OF_TARGET));
@@ -351,7 +360,7 @@ impl Bulk<'_> {
         }
     }
 
-    async fn deadlines(&mut self, batch: &[Sized]) -> Result<Deadlines, ServerError> {
+    async fn deadlines(&mut self, batch: &[SizedKey]) -> Result<Deadlines, ServerError> {
         let mut questions = Questions::new(Deadlines::COMMAND);
         if self.has_deadlines {
             for (key, _) in batch {
@@ -381,7 +390,7 @@ impl Bulk<'_> {
         Ok(Transferred::Finished)
     }
 
-    async fn migrate_big(&mut self, database: u32, key: Sized) -> Result<(), ServerError> {
+    async fn migrate_big(&mut self, database: u32, key: SizedKey) -> Result<(), ServerError> {
         let (key, size) = key;
         let timeout_ms = (TIMEOUT_MS + size / BYTES_PER_MS).min(TIMEOUT_MS_MAX);
         memory::check_eviction(self.transfer, &mut self.target, size).await?;
@@ -391,7 +400,7 @@ impl Bulk<'_> {
         let migrated = self.ask_migrate(database, &batch, timeout_ms).await?;
         let has_copy = matches!(migrated, Migrated::TargetHasIt)
             || (matches!(migrated, Migrated::Yes) && self.copies);
-        if has_copy && !self.release(&batch).await? {
+        if has_copy && !self.delete_on_source(&batch).await? {
             return Ok(());
         }
         match migrated {
@@ -412,9 +421,9 @@ impl Bulk<'_> {
     /// The fingerprints of the keys to compare.
     async fn fingerprints(
         &mut self,
-        batch: &[Sized],
+        batch: &[SizedKey],
     ) -> Result<Vec<(Vec<u8>, Option<u64>)>, ServerError> {
-        let is_wanted = |(key, size): &&Sized| match self.transfer.request.options.verify {
+        let is_wanted = |(key, size): &&SizedKey| match self.transfer.request.options.verify {
             Comparison::None => false,
             Comparison::Sample => compare::is_in_sample(key) && *size <= compare::BYTES_MAX,
             Comparison::All => *size <= compare::BYTES_MAX,

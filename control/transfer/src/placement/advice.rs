@@ -113,8 +113,8 @@ pub async fn advise(
         usage,
         samples,
     };
-    // The search can take a second, and a dashboard has one thread.
-    let search = tokio::task::spawn_blocking(move || facts.complete(advice, &prefixes));
+    // The search can take a second. A dashboard has one thread, which must not block so long.
+    let search = tokio::task::spawn_blocking(move || facts.finish_advice(advice, &prefixes));
     search.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
 
@@ -132,7 +132,7 @@ struct Facts {
 
 impl Facts {
     /// Adds the rules and the verdicts to an advice.
-    fn complete(
+    fn finish_advice(
         self,
         mut advice: PlacementAdvice,
         spread: &[Vec<u8>],
@@ -157,7 +157,8 @@ impl Facts {
         if found.rules != rules {
             advice.replace = Some(RuleReplacement { old: rules, new: found.rules });
         } else if advice.current.verdict == UsageVerdict::Ready {
-            // With a known gap in the records, any rule may be needed.
+            // Rules are only called needless with the verdict `ready`: if the records have a known
+            // gap, any rule may be needed.
             advice.needless = needless_rules(&rules, evidence);
         }
         // Spreading a prefix changes the text of a rule, so the command that removes it would fail afterwards.

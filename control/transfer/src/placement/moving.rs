@@ -85,6 +85,7 @@ impl<'m, 'c> KeyMover<'m, 'c> {
         Ok(Self { change, servers })
     }
 
+    /// The source and the target of a route, each with the database of the route selected.
     async fn ends(
         &mut self,
         (from, to, database): &Route,
@@ -106,6 +107,7 @@ impl<'m, 'c> KeyMover<'m, 'c> {
     pub(super) async fn check(&mut self, found: &Misplaced) -> Result<u64, ServerError> {
         let mut needed: BTreeMap<&BackendAddr, u64> = BTreeMap::new();
         for (route, keys) in &found.routes {
+            // Two servers must not send the same key to the same target and database.
             for (other, theirs) in found
                 .routes
                 .range(..route.clone())
@@ -324,6 +326,10 @@ impl Server {
         target: &mut Self,
         keys: &'k [Vec<u8>],
     ) -> Result<Vec<Staged<'k>>, ServerError> {
+        debug_assert!(
+            keys.len() <= BATCH_KEYS_MAX,
+            "`discard_staged` would not delete the staging names of further keys"
+        );
         let is_absolute = self.version.has_absolute_deadlines();
         let now = if is_absolute { 0 } else { server_time(&mut self.conn).await? };
         let mut reads = Questions::new("DUMP");
@@ -411,9 +417,15 @@ impl Server {
         other: &mut Self,
         key: &[u8],
     ) -> Result<bool, ServerError> {
+        debug_assert_eq!(
+            self.conn.database(),
+            other.conn.database(),
+            "a key of another database is no copy"
+        );
         let theirs = fingerprints(&mut other.conn, &[key]).await?;
         let is_alike = fingerprints(&mut self.conn, &[key]).await? == theirs;
-        // A fingerprint leaves out the content of a HyperLogLog, and of types of modules.
+        // A fingerprint leaves out the content of module types, and has only the registers of a
+        // HyperLogLog. So for these types and for strings, the bytes are compared, too.
         let command: &[u8] = match self.conn.expect(&[b"TYPE", key]).await?.as_str() {
             Some("none") => return Ok(true),
             Some("hash" | "list" | "set" | "zset" | "stream") => return Ok(is_alike),

@@ -128,7 +128,8 @@ impl Search {
     ) -> Result<Misplaced, ServerError> {
         let mut conn = context.connect(server, None).await?;
         let info = conn.info("default").await?;
-        // A server that loads its data lists only some of its databases.
+        // A server that loads its data lists only some of its databases, so the search would miss
+        // keys.
         if info_field(&info, "role") != Some("master") || info_field(&info, "loading") == Some("1")
         {
             return Err(ServerError::Unfit(format!(
@@ -222,7 +223,9 @@ fn pattern(old: &[PlacementRule], new: &[PlacementRule]) -> Vec<u8> {
     let changed =
         Vec::from_iter(old.iter().chain(new).filter(|rule| !(has_same_order && is_kept(rule))));
     let mut pattern = Vec::new();
-    // A join also matches hash tags, and the results of other rules.
+    // The pattern covers the beginning that all changed rules have, with the possible bytes at each
+    // position. A join has no known beginning, because it also matches hash tags, and the results
+    // of other rules.
     let known = |rule: &&PlacementRule| if rule.is_join() { 0 } else { rule.beginning().len() };
     for at in 0..changed.iter().map(known).min().unwrap_or(0) {
         let bytes = BTreeSet::from_iter(
@@ -231,6 +234,7 @@ fn pattern(old: &[PlacementRule], new: &[PlacementRule]) -> Vec<u8> {
         if bytes.iter().all(u8::is_ascii_alphanumeric) {
             pattern.extend([b'['].into_iter().chain(bytes).chain([b']']));
         } else {
+            // Other bytes may have a special meaning in a glob pattern.
             pattern.push(b'?');
         }
     }

@@ -24,6 +24,7 @@ pub(super) async fn watch(
     let mut call = None;
     let Some(table) = crate::copy::command_table() else { return Ok((keys, links)) };
     monitor::read(monitor::begin(server, context).await?, WATCH_TIME, |line| {
+        // MONITOR shows the requests of a script after its call, with `lua` as their client.
         if line.client != "lua" {
             call = ScriptCall::of(table, line);
             keys.extend(table.request_keys(&line.args).first().map(|key| StoredKey {

@@ -38,7 +38,8 @@ impl ServerConn {
         for index in 0..=PROBED_MAX {
             match self.select(index).await {
                 Ok(()) => {}
-                // The server has no further database. A NOPERM reply would not prove that.
+                // `ERR` means that the server has no further database. A NOPERM reply would not
+                // prove that.
                 Err(ServerError::Refused { reply, .. }) if reply.starts_with("ERR") => {
                     return Ok(found);
                 }

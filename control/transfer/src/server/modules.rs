@@ -23,7 +23,8 @@ impl Modules {
         let info = conn.info("modules").await?;
         let names =
             info.lines().filter_map(|line| line.strip_prefix("module:name=")?.split(',').next());
-        // Valkey 9 lists the engine for scripts, which others have without a module.
+        // Valkey 9 lists its engine for scripts as a module. It is left out, because other servers
+        // have scripts without a module and would seem to lack it.
         let names = BTreeSet::from_iter(names.filter(|name| *name != "lua").map(str::to_owned));
         if names.is_empty() && has_info_section(&info, "Modules") {
             return Ok(Self::default());

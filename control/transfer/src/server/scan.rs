@@ -74,6 +74,7 @@ impl Scan {
         };
         self.is_over = cursor == b"0";
         self.cursor = cursor;
+        // With a pattern, the reply does not show how many keys the server has looked at.
         self.seen += if self.pattern.is_some() { SCAN_COUNT } else { keys.len() as u64 };
         Ok(keys)
     }
@@ -152,7 +153,8 @@ pub(crate) async fn lengths(
             "list" => b"LLEN",
             "zset" => b"ZCARD",
             "stream" => b"XLEN",
-            // The answer is a number, too.
+            // Other types have no length. EXISTS also replies with a number, so they count as one
+            // element.
             _ => b"EXISTS",
         };
         questions.push(&[command, key]);

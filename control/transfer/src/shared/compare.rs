@@ -49,6 +49,11 @@ pub(crate) async fn counterparts<'k>(
     other: &mut ServerConn,
     keys: &'k [Vec<u8>],
 ) -> Result<Vec<(&'k [u8], Counterpart)>, ServerError> {
+    debug_assert_eq!(
+        conn.database(),
+        other.database(),
+        "a key of another database would be taken for a copy"
+    );
     let mut questions = Questions::new("TYPE");
     keys.iter().for_each(|key| questions.push(&[b"TYPE", key]));
     let kinds = conn.ask_all(&questions).await?;
@@ -131,7 +136,8 @@ pub(crate) async fn fingerprints(
     let mut fingerprints = Vec::with_capacity(keys.len());
     for ((kind, expires), content) in kinds.iter().zip(&contents) {
         if let Some(reply) = content.as_error() {
-            // The type has changed, or the user may not read the key.
+            // WRONGTYPE: the key was replaced since TYPE, and counts as missing. Any other error,
+            // such as a missing permission, ends the comparison.
             if reply.starts_with("WRONGTYPE") {
                 fingerprints.push(None);
                 continue;
@@ -190,6 +196,7 @@ fn fingerprint(kind: &str, expires: bool, content: &Value) -> Option<u64> {
 /// The bits of a score, for comparing it. Its text cannot be compared, because versions differ in the number
 /// of digits, and in the sign of zero.
 pub(crate) fn score_bits(score: &[u8]) -> Option<u64> {
+    // Adding 0.0 turns -0.0 into 0.0.
     String::from_utf8_lossy(score).parse::<f64>().ok().map(|score| (score + 0.0).to_bits())
 }
 

@@ -35,8 +35,9 @@ impl TransferLimits {
     }
 
     /// Whether this many keys or bytes use up the limit of a tenth of a second.
-    pub(crate) fn is_batch(&self, keys: u64, bytes: u64) -> bool {
+    pub(crate) fn fills_batch(&self, keys: u64, bytes: u64) -> bool {
         let RateLimiter { keys_per_second, bytes_per_second, .. } = *self.rate.borrow();
+        // The ranges begin at 1, because a limit of 0 means none.
         (1..=10 * keys).contains(&keys_per_second) || (1..=10 * bytes).contains(&bytes_per_second)
     }
 

@@ -81,6 +81,7 @@ impl Sums {
             return sum.add(key);
         }
         if self.by_name.len() >= names_max {
+            // The list is full: the sums up to the median rank are dropped.
             let mut ranks = Vec::from_iter(self.by_name.values().map(Sum::rank));
             self.dropped = *ranks.select_nth_unstable(names_max / 2).1;
             self.by_name.retain(|_, sum| sum.rank() > self.dropped);
@@ -133,6 +134,7 @@ impl Tally {
         let bytes = facts.bytes;
         let counted = (bytes, is_rare || bytes >= RARE_BYTES);
         self.all.add(counted);
+        // A key without a prefix is counted under the empty one.
         let mut prefixes = prefixes_of(name, 0);
         for prefix in [prefixes.next().unwrap_or_default()].into_iter().chain(prefixes) {
             self.prefixes.add(prefix, counted, self.names_max);
@@ -149,7 +151,8 @@ impl Tally {
         if place < LARGEST_MAX {
             let name =
                 format!("{}{}", name.escape_ascii(), if name.len() < key.len() { "…" } else { "" });
-            // A scan may return a key twice.
+            // A scan may return a key twice, so a listed name is not added again. Names that were
+            // cut may belong to different keys, and are always added.
             if !self.largest.iter().any(|other| {
                 other.name == name
                     && other.database == facts.database

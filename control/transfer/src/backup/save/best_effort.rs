@@ -42,7 +42,8 @@ impl KeySave {
         let attempt = Attempt::new(directory, true, progress);
         let saves = links.into_iter().enumerate().map(async |(index, link)| {
             match attempt.save(index, link).await {
-                // The fault of a server only costs its group. A full disk ends the backup.
+                // The fault of a server only leaves its group out. Other errors, such as a full
+                // disk, end the backup.
                 Err(TransferError::Failed { text }) => Ok(Err(text)),
                 saved => saved.map(Ok),
             }

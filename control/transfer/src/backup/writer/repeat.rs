@@ -46,6 +46,8 @@ impl LoadWriter {
         {
             words.drain(at..words.len().min(at + 2));
         }
+        // The deadline is taken out of the request, and set afterwards in its shifted form. SET has
+        // its value as the third word; SETEX and PSETEX have it as the fourth.
         let expiry = match (&change.effect, words.as_slice()) {
             (Effect::Expires(expiry), _) => {
                 words.clear();

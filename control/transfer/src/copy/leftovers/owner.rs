@@ -3,7 +3,7 @@
 //! | leftovers                        | are deleted if the new process                                         |
 //! |----------------------------------|------------------------------------------------------------------------|
 //! | on the source, after a switch    | has a history that contains the switch, or has an equal copy of each   |
-//! | an unfinished copy on the target | has most keys of a sample: the copy was never the truth                |
+//! | an unfinished copy on the target | has most keys of a sample: no client has used the unfinished copy      |
 
 use std::collections::BTreeMap;
 
@@ -53,6 +53,8 @@ impl SwitchMark {
 
     /// Whether the server with this INFO has all writes up to the switch.
     fn is_in_history(&self, info: &str) -> bool {
+        // A promoted replica reports the history of its old primary as `master_replid2`, and the
+        // first offset after its part of that history as `second_repl_offset`.
         let follows = |(id, switch): &(String, u64)| {
             info_field(info, "master_replid2") == Some(id)
                 && offset(info, "second_repl_offset") > Some(*switch)

@@ -44,7 +44,9 @@ impl AwaitedChange {
                 if !change.replaces(index) {
                     checked.push(index);
                 }
-                // The target may have expired the other fields of a hash.
+                // If fields can expire, a missing hash on the target proves nothing about the
+                // source: the target may have expired the other fields. So EXISTS is not asked
+                // then.
                 if change.may_remove(index) && !expiring.contains(Expiring::Fields, key) {
                     emptied = Some(index);
                 }
@@ -101,6 +103,8 @@ impl Replay {
             old.and_then(|(key, _)| self.suspects.get(key)).cloned().unwrap_or_default();
         let field_ttls = if is_refused { None } else { replies.get(awaited.checked.len()) };
         let field_ttls = field_ttls.and_then(Value::as_array).unwrap_or_default();
+        // `doubt` has the index of the first input that may have been wrong. It makes the written
+        // keys suspects.
         for (index, (key, is_written)) in change.keys.iter().enumerate() {
             if !is_written || (self.route)(key.0, &key.1).is_none() {
                 continue;

@@ -147,7 +147,8 @@ async fn add_ids(
         let mut last = None;
         for entry in entries {
             let Some([Value::Bulk(id), content, ..]) = entry.as_array() else { continue };
-            // Exclusive ranges need Redis 6.2.
+            // Exclusive ranges need Redis 6.2. So a page begins with the last id of the previous
+            // one, which is skipped here.
             if *id != first {
                 sum.add((head, id, content.as_bytes(), texts(content)));
                 last = Some(id);
@@ -167,7 +168,7 @@ pub fn registers(text: &[u8]) -> Option<Vec<u8>> {
     let (header, mut rest) = text.split_at_checked(HEADER_BYTES)?;
     let mut registers = Vec::new();
     match header.strip_prefix(b"HYLL")?.first()? {
-        // Four registers in three bytes, from the lowest bit on.
+        // The dense form: four registers of 6 bits in three bytes, from the lowest bit on.
         0 => {
             for &[low, middle, high] in rest.get(..REGISTERS * 6 / 8)?.as_chunks().0 {
                 let four =
@@ -175,7 +176,8 @@ pub fn registers(text: &[u8]) -> Option<Vec<u8>> {
                 registers.extend(four.map(|bits| bits & 0x3f));
             }
         }
-        // Runs of equal registers.
+        // The sparse form has runs of equal registers. `00xxxxxx` and `01xxxxxx yyyyyyyy` are runs
+        // of zeros; `1vvvvvxx` is a run of the value v + 1. Each length is stored minus 1.
         _ => {
             while let Some(&code) = rest.split_off_first()
                 && registers.len() <= REGISTERS
