@@ -35,8 +35,8 @@ struct Planned {
     transfer: KeyTransfer,
     /// The slots of the transfer that do not migrate yet.
     unmoved: SlotSet,
-    /// No slots migrate in the opposite direction.
-    is_free: bool,
+    /// No migrating slots form a cycle of servers with this transfer (`direction.rs`).
+    has_no_conflict: bool,
 }
 
 /// Checks a request and saves the move.
@@ -49,6 +49,7 @@ pub(crate) async fn accept(
 ) -> Result<Rc<Run>, MoverError> {
     let target = options::check(&request, moves.key_space)?;
     let waiting = moves.runs().iter().filter(|run| run.record.borrow().ended_at.is_none()).count();
+    // The count includes the running move, so one more than `WAITING_MAX` moves may be open.
     if waiting > WAITING_MAX {
         return Err(MoverError::Full(WAITING_MAX));
     }
@@ -87,10 +88,11 @@ pub(crate) async fn accept(
         {
             return Err(MoverError::unfit(left));
         }
-        planned.push(Planned { transfer, unmoved, is_free: found.is_none() });
+        planned.push(Planned { transfer, unmoved, has_no_conflict: found.is_none() });
     }
     let batches = batches(&sources, &planned, request.options.slots_at_once);
     let warning = check_all(moves, planned, &request.options, (&proxies, &reports)).await?;
+    // These three options only confirm the checks above, so they are not saved with the move.
     request.options.allow_broken_scripts = false;
     request.options.allow_scripts = false;
     request.options.allow_other_clients = false;
@@ -169,13 +171,15 @@ fn joined(first: Option<String>, second: Option<String>) -> Option<String> {
     first.into_iter().chain(second).reduce(|first, second| format!("{first}; {second}"))
 }
 
-/// Checks the servers of a move. Returns a warning for the operator.
+/// Checks the servers of a move. Returns a warning for the operator. `is_ready` is true
+/// if clients use scripts, and the verdict on their recorded requests is "ready".
 async fn check_transfers(
     mut planned: Vec<Planned>,
     reports: &[ReadinessReport],
     is_ready: bool,
 ) -> Result<Option<String>, TransferError> {
-    // Slots that migrate already have keys on both servers. A refusal would not protect them.
+    // Slots that migrate already have keys on both servers, so a refusal would not protect them.
+    // Their transfers only get the basic check of the servers.
     for begun in planned.extract_if(.., |one| one.unmoved.is_empty()).collect::<Vec<_>>() {
         check_servers(&begun.transfer).await?;
     }
@@ -184,8 +188,8 @@ async fn check_transfers(
     let time = STRAY_SEARCH_TIME / u32::try_from(planned.len().max(1)).unwrap_or(u32::MAX);
     let mut warning = None;
     let mut events = None;
-    for Planned { transfer, unmoved, is_free } in &planned {
-        if *is_free && !transfer.is_copy() {
+    for Planned { transfer, unmoved, has_no_conflict } in &planned {
+        if *has_no_conflict && !transfer.is_copy() {
             check_migrate(transfer, transfer.method().await?).await?;
         }
         check_stray_keys(transfer, unmoved, time).await?;

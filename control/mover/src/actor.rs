@@ -177,7 +177,8 @@ impl Actor for MoverActor {
         net::spawn(async move {
             rejoin::rejoin(&moves, &open_locks).await;
             if moves.is_halted.get() {
-                // The slots may be out of date.
+                // A halt ends `rejoin` early, so the slots may be out of date and the proxy must
+                // not become ready.
                 return;
             }
             moves.set_ready();
@@ -304,6 +305,7 @@ impl Handler<ForgetProxy> for MoverActor {
     fn handle(&mut self, proxy: ForgetProxy, _ctx: &mut Self::Context) -> Self::Result {
         let addr = proxy.0;
         let proxy = self.moves.deps.fleet.proxy(&addr);
+        // A proxy that still answers is not forgotten: it would keep serving its old assignments.
         let asked = async move { proxy.mover().await.is_ok() };
         Box::pin(asked.into_actor(self).then(move |is_running, me, _| {
             if !is_running {
@@ -390,8 +392,8 @@ impl MoverActor {
         let runs = self.moves.runs();
         let is_queued =
             |run: &&Rc<Run>| !run.is_running.get() && run.record.borrow().ended_at.is_none();
-        // After a restart there may be several started moves, because one had overtaken another. They
-        // may have locked slots, so none of them waits for its turn.
+        // After a restart there may be several started moves, because a move runs while an earlier
+        // one waits for slots. They may have locked slots, so none of them waits for its turn.
         for run in runs.iter().filter(is_queued).filter(|run| run.record.borrow().has_begun()) {
             self.run(run, ctx);
         }

@@ -63,6 +63,8 @@ fn lost_moves(moves: &Moves, table: &SlotTable, proxies: &[String]) -> Vec<LostM
     };
     let mut slots: BTreeMap<(Adopted, &str, u32), Vec<SlotId>> = BTreeMap::new();
     let mut participants: BTreeMap<Adopted, Vec<String>> = BTreeMap::new();
+    // The first participant of a lock is its owner, so an index above 0 means that another proxy
+    // runs the move.
     for lock in table.locks().iter().filter(|lock| lock.own_index > 0) {
         let Some((key, owner)) = move_of_lock(&lock.id).zip(lock.participants.first()) else {
             continue;
@@ -124,7 +126,7 @@ fn check_participants(moves: &Moves, lost: &LostMove) -> Result<(), MoverError> 
 pub(crate) async fn check_owner(moves: &Moves, request: &MoveRequest) -> Result<(), MoverError> {
     let Some(adopted) = &request.adopts else { return Ok(()) };
     let proxy = moves.deps.fleet.proxy(&adopted.proxy);
-    // A refusal is an answer, too.
+    // Only a proxy that does not answer counts as lost. One that refuses the request is running.
     if matches!(proxy.mover().await, Err(ControlError::Failed(_))) {
         return Ok(());
     }
@@ -152,7 +154,7 @@ pub(crate) async fn check_adopted(moves: &Moves, run: &Run) {
                 "proxy" => &addr
             );
             *run.adopter.borrow_mut() = Some(addr);
-            // The other batches end as well.
+            // Wakes the other batches of the move, so that they see the adopter and end as well.
             run.changed.notify_waiters();
             return;
         }

@@ -52,7 +52,8 @@ fn proxies_of(work: &Work) -> Vec<Named> {
     proxies(&work.moves, &work.run.record.borrow().request.proxies)
 }
 
-/// Prepares a copy. False if the keys have to move one by one instead.
+/// Prepares a copy. False if the keys have to move one by one instead. `is_unmoved`: no proxy
+/// serves a slot of the batch from the target yet. `is_target_new`: no slot uses the target.
 pub(crate) async fn begin(
     work: &Work,
     is_unmoved: bool,
@@ -121,7 +122,8 @@ pub(crate) async fn catch_up(work: &Work, state: &mut CopyState) -> Option<MoveE
     Some(MoveEvent::CopyFailed)
 }
 
-/// Locks the slots, and completes the copy.
+/// Locks the slots, and completes the copy. Returns `AllAgreed` if the slots may switch. After an
+/// error of the copy or a change of the source, `state` is `Ended`, so the copy begins again.
 pub(crate) async fn hold(work: &Work, state: &mut CopyState) -> Result<MoveEvent, StepError> {
     let CopyState::Running(copy) = state else { return Ok(MoveEvent::NotAllAgreed) };
     let settled = match lock::lock(work).await? {
@@ -160,6 +162,8 @@ async fn check_unchanged(work: &Work) -> Result<(), StepError> {
     check_source(work, &ask_tables(&proxies).await?)
 }
 
+/// Fails if a proxy serves a slot of the batch from another server than the source, or migrates it.
+/// Locked slots are skipped.
 fn check_source(work: &Work, tables: &[Vec<SlotForm>]) -> Result<(), StepError> {
     let mut forms =
         tables.iter().flatten().filter(|form| !form.locked && work.slot_of_batch(form).is_some());
@@ -179,6 +183,10 @@ async fn moved_by_others(work: &Work, proxies: &[Named]) -> Result<SlotSet, AskE
 
 /// Deletes the keys of the slots on the server that does not serve them. A cancelled move gives up if that keeps failing.
 pub(crate) async fn delete(work: &Work) -> Result<Option<MoveEvent>, StepError> {
+    debug_assert!(
+        matches!(work.phase(), Some(MovePhase::Cleaning | MovePhase::Discarding)),
+        "keys are only deleted after a switch, or when a copy is discarded"
+    );
     let is_discarding = work.phase() == Some(MovePhase::Discarding);
     let phase = if is_discarding { CopyPhase::Discarding } else { CopyPhase::Cleaning };
     with_batch(work, |batch| batch.copy = Some(phase.into()));
@@ -186,6 +194,8 @@ pub(crate) async fn delete(work: &Work) -> Result<Option<MoveEvent>, StepError> 
     if follow_failovers(work, &ask_tables(&proxies).await?).await {
         return Ok(None);
     }
+    // `Leftovers` deletes on the source of its transfer. A discarded copy is on the target, so the
+    // transfer is reversed for it.
     let transfer = if is_discarding { work.transfer().reversed() } else { work.transfer() };
     let server = transfer.request().source.clone();
     let attempt = async || {
@@ -214,11 +224,16 @@ pub(crate) async fn delete(work: &Work) -> Result<Option<MoveEvent>, StepError> 
         let served = slots_where(&|form| form.backend_addr == name || form.migrate_from == name);
         let locked = slots_where(&|form| form.locked);
         let others = work.slots.iter().filter(|slot| !served.contains(&slot.number()));
-        let (taken, unused): (Vec<_>, Vec<_>) =
+        let (in_other_moves, unused): (Vec<_>, Vec<_>) =
             others.partition(|slot| locked.contains(&slot.number()) || moving.contains(*slot));
         leftovers.delete(&SlotSet::of(unused)).await?;
-        if !taken.is_empty() {
-            note_stray_keys(work, &server, &SlotSet::of(taken), "another move has the slots");
+        if !in_other_moves.is_empty() {
+            note_stray_keys(
+                work,
+                &server,
+                &SlotSet::of(in_other_moves),
+                "another move has the slots",
+            );
         }
         Ok::<_, StepError>(())
     };
@@ -261,7 +276,8 @@ pub(crate) async fn follow_failovers(work: &Work, tables: &[Vec<SlotForm>]) -> b
     };
     let source_group = with_batch(work, |batch| batch.source_group).unwrap_or_default();
     let target_group = work.run.record.borrow().target_group;
-    // A move within one group replaces its server.
+    // In a move within one group, the slots of that group have the source or the target as their
+    // primary because of the move itself. That must not be taken for a failover.
     if source_group == target_group {
         return false;
     }

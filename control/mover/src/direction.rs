@@ -92,6 +92,7 @@ pub(crate) fn conflict(
         directions.cycle_with(new)
     };
     let has_no_move = |slot: SlotId| !moving.contains(slot);
+    // A cycle of slots without a move is searched first, because waiting does not end it.
     let left = cycle(&has_no_move);
     let is_without_move = left.is_some();
     let path = left.or_else(|| cycle(&|_| true))?;
@@ -133,6 +134,8 @@ async fn conflict_of(
     drop_superseded(work, &tables, &SlotSet::default()).await;
     let is_own = |slot| own.contains(slot);
     let key_space = work.moves.key_space;
+    // Whether there is a conflict does not depend on the slots of open moves. So the proxies are
+    // only asked for these when there is one.
     if conflict(key_space, &tables, &SlotSet::default(), is_own, new).is_none() {
         return Ok(None);
     }
@@ -214,7 +217,7 @@ pub(crate) async fn is_free(work: &Work) -> Result<bool, AskError> {
         return Ok(false);
     }
     let is_free = reason.is_none();
-    note(work, reason);
+    note_wait_reason(work, reason);
     if !is_free {
         work.moves.has_waiting.notify_one();
         work.run.wait(WAIT_PAUSE).await;
@@ -229,7 +232,7 @@ pub(crate) fn is_refused(work: &Work, errors: &[ControlError]) -> bool {
         .iter()
         .all(|error| matches!(error, ControlError::Refused(text) if text.contains(CYCLE_REFUSAL)));
     if is_refused {
-        note(work, errors.first().map(ToString::to_string));
+        note_wait_reason(work, errors.first().map(ToString::to_string));
     }
     is_refused
 }
@@ -247,7 +250,7 @@ fn overtaking(work: &Work) -> Option<u64> {
 }
 
 /// Records what a batch waits for.
-fn note(work: &Work, reason: Option<String>) {
+fn note_wait_reason(work: &Work, reason: Option<String>) {
     let mut record = work.run.record.borrow_mut();
     let id = record.id;
     let Some(batch) = record.batches.get_mut(work.index) else { return };
@@ -260,6 +263,7 @@ fn note(work: &Work, reason: Option<String>) {
 
 /// Whether a batch of a cancelled move can roll back now. If not, it is finished on the target.
 pub(crate) async fn can_roll_back(moves: &Rc<Moves>, run: &Rc<Run>, index: usize) -> bool {
+    debug_assert!(run.record.borrow().is_cancelled, "only a cancelled move rolls back");
     let Some(work) = Work::of(moves, run, index) else { return true };
     let (is_in_progress, own) = {
         let record = run.record.borrow();
@@ -289,7 +293,8 @@ pub(crate) async fn can_roll_back(moves: &Rc<Moves>, run: &Rc<Run>, index: usize
     false
 }
 
-/// Whether a rollback that has failed can never end, and the batch can be finished on the target instead.
+/// Whether a failed rollback should be given up: it can never end, and no other slots exclude the
+/// original direction. The batch is then finished on the target of the move.
 pub(crate) async fn must_turn_again(work: &Work) -> bool {
     if with_batch(work, |batch| batch.is_rolling_back) != Some(true) {
         return false;
@@ -309,7 +314,7 @@ fn note_finishing(work: &Work, reason: &str) {
         "the batch with slots {} cannot roll back and is finished on the target: {reason}",
         work.slots
     );
-    note(work, Some(text.clone()));
+    note_wait_reason(work, Some(text.clone()));
     work.run.warning.replace(Some(text));
 }
 
@@ -330,6 +335,7 @@ fn add_incomplete(record: &mut MoveRecord, index: usize) {
     let slots = with_incomplete(record, &batch);
     let mut keeps_target = batch.keeps_target;
     for other in record.batches.iter_mut().filter(|other| is_incomplete_beside(&batch, other)) {
+        // The merged batch may only prefer the target's keys if that is right for all its slots.
         keeps_target &= other.keeps_target;
         // The batch stays, without slots, because batches are identified by their index.
         other.slots = SlotSet::default();

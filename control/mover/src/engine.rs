@@ -53,7 +53,7 @@ const ESTIMATE_TIME: Duration = Duration::from_millis(100);
 /// Time limit for a save while slots are locked.
 const LOCKED_SAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The sources in use, by batch.
+/// The sources in use, each with the index of its batch.
 type Busy = Rc<RefCell<Vec<(usize, BackendAddr)>>>;
 
 /// The result of a search for work.
@@ -104,6 +104,8 @@ pub(crate) fn unix_time() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
+/// One of the parallel tasks of a move. It runs one batch after another until none is left, or
+/// until another proxy has adopted the move.
 async fn lane(moves: Rc<Moves>, run: Rc<Run>, busy: Busy) {
     while run.adopter.borrow().is_none() {
         let found = next(&run.record.borrow(), &busy.borrow());
@@ -182,7 +184,8 @@ async fn run_batch(moves: &Rc<Moves>, run: &Rc<Run>, index: usize) {
             Ok(Some(event)) => {
                 transition(moves, run, index, event).await;
                 match (position.phase, event) {
-                    // The slots are released first, then comes the pause.
+                    // The slots may still be locked in these two cases, and clients would wait for
+                    // the pause. So it comes after the slots are released.
                     (MovePhase::Preparing, MoveEvent::NotAllAgreed) => {}
                     (MovePhase::Migrating, MoveEvent::LockReverted) => {}
                     (_, MoveEvent::NotAllAgreed) | (MovePhase::Releasing, MoveEvent::AllAgreed) => {
@@ -193,6 +196,7 @@ async fn run_batch(moves: &Rc<Moves>, run: &Rc<Run>, index: usize) {
                     (MovePhase::Discarding, _) if !position.is_cancelled => {
                         run.wait(copy_backoff.next_delay()).await;
                     }
+                    // Each new attempt passes this phase, so leaving it must not reset the delay.
                     (MovePhase::Pending, _) => {}
                     _ => backoff.reset(),
                 }
@@ -256,9 +260,11 @@ pub(crate) fn note_error(moves: &Moves, run: &Run, index: usize, error: &str) {
 /// Applies an event and saves the new phase.
 async fn transition(moves: &Rc<Moves>, run: &Rc<Run>, index: usize, event: MoveEvent) {
     match note_event(moves, run, index, event) {
-        // The slots are locked. This phase need not be saved: after a crash, the previous phase leads to it
-        // again.
+        // In `Releasing` the slots are locked, so clients would wait for the disk. This phase need
+        // not be saved: after a crash, the previous phase leads to it again.
         Some(MovePhase::Releasing) | None => {}
+        // This phase must be saved before the slots are unlocked. Clients wait meanwhile, so the
+        // save gets one short attempt, and the lock is reverted if it fails.
         Some(MovePhase::Migrating) => {
             let saved = timeout(LOCKED_SAVE_TIMEOUT, moves.save()).await;
             let error = match saved {
@@ -289,6 +295,7 @@ fn note_event(moves: &Moves, run: &Run, index: usize, event: MoveEvent) -> Optio
         return None;
     }
     let has_failed = matches!(event, MoveEvent::NotAllAgreed | MoveEvent::LockReverted);
+    // Another attempt may follow these events, so the error of the last one stays in the report.
     let is_retried = batch.phase == MovePhase::Releasing
         || event == MoveEvent::CopyFailed
         || event == MoveEvent::KeysDeleted;

@@ -133,7 +133,7 @@ pub(crate) fn agreed<'f>(
     may_be_finished: bool,
 ) -> Result<Agreed, SlotError> {
     let mut replaced: Option<&str> = None;
-    let mut has_old = false;
+    let mut has_old_target = false;
     for (name, form) in forms {
         let is_migrating = form.migrate_from == source.as_str() && !form.locked;
         let is_finished = may_be_finished && form.migrate_from.is_empty() && !form.locked;
@@ -142,7 +142,7 @@ pub(crate) fn agreed<'f>(
         if !(is_migrating || is_finished) {
             return Err(changed(name, form));
         } else if form.backend_addr == target.as_str() {
-            has_old = true;
+            has_old_target = true;
         } else if is_new && !form.backend_addr.is_empty() {
             replaced = Some(&form.backend_addr);
         } else {
@@ -151,7 +151,7 @@ pub(crate) fn agreed<'f>(
     }
     match replaced {
         None => Ok(Agreed::Yes),
-        Some(_) if has_old => Err(SlotError::PartlyReplaced(target.clone())),
+        Some(_) if has_old_target => Err(SlotError::PartlyReplaced(target.clone())),
         Some(text) => text.parse().map(Agreed::Replaced).map_err(|_| SlotError::InvalidReplacement),
     }
 }
@@ -162,9 +162,10 @@ fn changed(name: &str, form: &SlotForm) -> SlotError {
     SlotError::Changed { slot: form.id, proxy: name.to_owned(), state }
 }
 
-/// The slots of a batch while they migrate; after their switch if they are copied.
+/// The forms that the slots of a batch get when their lock ends: migrating from the source to the
+/// target, or on the target alone if the slots are copied.
 pub(crate) fn migrating_forms(record: &MoveRecord, batch: &Batch) -> Vec<SlotForm> {
-    let (to, from) = ends(record, batch);
+    let (to, from) = target_and_source(record, batch);
     if batch.is_copy {
         return batch.slots.iter().map(|slot| settled(slot, to, 0)).collect();
     }
@@ -190,7 +191,7 @@ pub(crate) fn final_forms(record: &MoveRecord, batch: &Batch, proxy: &str) -> Ve
             }
             _ => {
                 let forward_method = before.map_or(0, |before| before.forward_method);
-                settled(slot, ends(record, batch).0, forward_method)
+                settled(slot, target_and_source(record, batch).0, forward_method)
             }
         }
     };
@@ -201,12 +202,13 @@ pub(crate) fn final_forms(record: &MoveRecord, batch: &Batch, proxy: &str) -> Ve
 type End<'j> = (&'j BackendAddr, u32);
 
 /// The target and the source of a batch.
-fn ends<'j>(record: &'j MoveRecord, batch: &'j Batch) -> (End<'j>, End<'j>) {
+fn target_and_source<'j>(record: &'j MoveRecord, batch: &'j Batch) -> (End<'j>, End<'j>) {
     let source = (&batch.source, batch.source_group);
     let target = (&record.target, record.target_group);
     if batch.is_rolling_back { (source, target) } else { (target, source) }
 }
 
+/// The form of a slot that one server serves alone, without a migration.
 fn settled(slot: SlotId, (addr, group): End<'_>, forward_method: u8) -> SlotForm {
     SlotForm {
         id: slot.number(),

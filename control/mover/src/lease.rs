@@ -109,15 +109,15 @@ impl Leases {
                 None => return,
             }
         }
-        let mut last = String::new();
+        let mut last_logged_error = String::new();
         loop {
             match self.settle(&lock).await.map_err(|error| error.to_string()) {
                 Ok(_) => break,
-                Err(error) if error == last => {}
+                Err(error) if error == last_logged_error => {}
                 Err(error) => {
                     warn!(self.log, "slots stay locked until their proxies agree, retrying";
                         "lock" => &lock.id, "error" => &error);
-                    last = error;
+                    last_logged_error = error;
                 }
             }
             sleep(ASK_PAUSE).await;
@@ -194,6 +194,8 @@ pub(crate) fn open_locks(table: &SlotTable) -> Vec<LockForm> {
             locked: false,
             ..SlotForm::new(*slot, table.assignment(*slot))
         };
+        // Slots that are copied switch without migrating. So a locked slot that does not migrate
+        // belongs to a copy, whose source is its primary from before the lock.
         let copied =
             lock.before.first().filter(|(slot, _)| !table.assignment(*slot).is_migrating());
         LockForm {

@@ -18,7 +18,7 @@ use std::rc::Rc;
 
 use admin_api::moves::LockForm;
 use routing::slot_lock::{ExpireResponse, LockOrder, LockState, RENEW_PAUSE, outcome};
-use routing::slot_move::MoveEvent;
+use routing::slot_move::{MoveEvent, MovePhase};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -68,6 +68,11 @@ pub(crate) async fn lock(work: &Work) -> Result<MoveEvent, StepError> {
 
 /// Unlocks the slots on all proxies: they migrate.
 pub(crate) async fn unlock(work: &Work) -> Result<MoveEvent, StepError> {
+    debug_assert_eq!(
+        work.phase(),
+        Some(MovePhase::Migrating),
+        "slots are only unlocked in the phase that says that they may migrate"
+    );
     // The fence is repeated, because the proxies have sent requests to the old source until they were locked.
     fence(work).await?;
     let shared = SharedLock::of(work)?;
@@ -100,7 +105,9 @@ pub(crate) async fn revert(work: &Work) -> MoveEvent {
     MoveEvent::NotAllAgreed
 }
 
-/// Whether this process may take the next step of the lock. Returns true only once per step.
+/// Takes the permission for the next step of the lock, and returns whether this process had it.
+/// Each new phase grants it once. So an order is never sent twice, and none is sent after a
+/// restart, when the earlier one may still be in flight.
 fn take_ownership(work: &Work) -> bool {
     with_batch(work, |batch| std::mem::take(&mut batch.is_lock_owner)).unwrap_or_default()
 }
@@ -126,6 +133,7 @@ async fn renew(proxies: Vec<Named>, id: String) {
             let id = id.clone();
             renewals.spawn_local(async move { proxy.renew_lock(id).await });
         }
+        // Removes the ended tasks, so that the set does not grow.
         while renewals.try_join_next().is_some() {}
     }
 }
@@ -188,7 +196,8 @@ impl SharedLock {
         answers
     }
 
-    /// Sends `Unlock`.
+    /// Sends `Unlock` to the other proxies, and `Advance` to this one as soon as one of them
+    /// migrates. If this proxy is the only participant, it gets `Unlock` itself.
     async fn unlock(&self) -> Answers {
         let mut orders = JoinSet::new();
         // INVARIANT K-3: this proxy migrates after another one, unless it is the only participant.

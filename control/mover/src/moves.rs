@@ -266,7 +266,8 @@ impl Moves {
         let saved = saved.unwrap_or_else(|_| Err(self.write_error(ErrorKind::TimedOut.into())));
         let has_ended = run.record.borrow().ended_at.is_some();
         if saved.is_err() || has_ended {
-            // The file may have the change all the same, or get it late.
+            // The change does not take effect, but the file may have it, or get it from a write
+            // that has timed out. Another save overwrites it with the state in effect.
             let moves = Rc::clone(self);
             net::spawn(async move { moves.save().await });
         }
@@ -424,7 +425,7 @@ impl Run {
 /// The current speed of a move.
 #[derive(Debug, Default)]
 pub(crate) struct Rate {
-    /// The total keys and bytes at some times. BOUND: the steps of a window.
+    /// The total keys and bytes at some times. BOUND: one sample per `RATE_STEP` of `RATE_WINDOW`.
     samples: VecDeque<(Instant, u64, u64)>,
 }
 
@@ -435,10 +436,10 @@ impl Rate {
             return;
         }
         self.samples.push_back((now, keys, bytes));
-        self.forget(now);
+        self.drop_old_samples(now);
     }
 
-    fn forget(&mut self, now: Instant) {
+    fn drop_old_samples(&mut self, now: Instant) {
         let is_old = |(at, ..): &(Instant, u64, u64)| now.duration_since(*at) > RATE_WINDOW;
         while self.samples.front().is_some_and(is_old) {
             self.samples.pop_front();
@@ -447,7 +448,7 @@ impl Rate {
 
     /// Keys and bytes per second.
     pub(crate) fn per_second(&mut self, keys: u64, bytes: u64, now: Instant) -> (f64, f64) {
-        self.forget(now);
+        self.drop_old_samples(now);
         let Some((at, keys_then, bytes_then)) = self.samples.front() else {
             return (0.0, 0.0);
         };

@@ -18,6 +18,7 @@ pub(crate) fn check(request: &MoveRequest, key_space: KeySpace) -> Result<Backen
         return wrong(text);
     }
     request.options.check(key_space).map_err(|text| MoverError::Request { text })?;
+    // The list does not include this proxy, which counts, too.
     if request.proxies.len() >= PROXIES_MAX {
         return wrong(format!("more than {PROXIES_MAX} proxies"));
     }

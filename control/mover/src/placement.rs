@@ -45,7 +45,7 @@ impl Handler<PlanRules> for MoverActor {
     fn handle(&mut self, order: PlanRules, _ctx: &mut Self::Context) -> Self::Result {
         let moves = Rc::clone(&self.moves);
         Box::pin(async move {
-            let fleet = RuleFleet::meet(&moves, &order.0.proxies).await?;
+            let fleet = RuleFleet::query(&moves, &order.0.proxies).await?;
             fleet.edit(&fleet.own_rules().rules, &order.0, false).await.map_err(MoverError::unfit)
         })
     }
@@ -82,6 +82,7 @@ pub(crate) async fn resume_changes(moves: Rc<Moves>) {
             proxies.retain(|addr| !moves.is_forgotten(addr));
             let request =
                 PlacementRequest { proxies, is_confirmed: true, ..PlacementRequest::default() };
+            // An error is only logged if it differs from the previous one.
             if let Err(error) = change(&moves, &request).await
                 && std::mem::replace(&mut last, error.to_string()) != last
             {
@@ -101,7 +102,7 @@ async fn change(moves: &Rc<Moves>, request: &PlacementRequest) -> Result<RuleSet
     let slots = SlotSet::of(moves.key_space.slots().collect());
     let _reserved = Reserved::take(moves, &slots)?;
     check_movers(moves, &proxies(moves, &request.proxies), &slots).await?;
-    let fleet = RuleFleet::meet(moves, &request.proxies).await?;
+    let fleet = RuleFleet::query(moves, &request.proxies).await?;
     let old = Box::pin(fleet.settle(request.is_confirmed)).await.map_err(MoverError::unfit)?;
     let plan = Box::pin(fleet.edit(&old, request, true)).await.map_err(MoverError::unfit)?;
     Ok(RuleSet::of(plan.rules))
@@ -117,7 +118,7 @@ struct RuleFleet<'f> {
 }
 
 impl<'f> RuleFleet<'f> {
-    async fn meet(moves: &'f Moves, others: &'f [String]) -> Result<Self, MoverError> {
+    async fn query(moves: &'f Moves, others: &'f [String]) -> Result<Self, MoverError> {
         let proxies = proxies(moves, others);
         let tables = ask_tables(&proxies).await.map_err(MoverError::unfit)?;
         if tables.iter().flatten().any(|slot| slot.locked || !slot.migrate_from.is_empty()) {
@@ -154,6 +155,8 @@ impl<'f> RuleFleet<'f> {
             self.check_running()?;
             journal(Some(self.others.to_vec())).await?;
         }
+        // An error at one proxy does not keep the rules from the others. The first error is
+        // returned.
         let mut result = Ok(());
         for (_, proxy) in &self.proxies {
             let answer = proxy.set_placement(set.clone()).await;
@@ -174,7 +177,8 @@ impl<'f> RuleFleet<'f> {
                 "the proxies have different rules: stop the wrong ones, and copy the \
                  `slots.json` of another one to them",
             )?;
-        // Keys only move while the rules are pending on all proxies.
+        // Keys only move while the new rules are pending on all proxies. So only in this state can
+        // the interrupted change have moved keys, and it is resumed. Otherwise it is just ended.
         if let Some(new) = &own.next
             && own.wait_ms.is_some()
             && sets.iter().all(|set| *set == own)

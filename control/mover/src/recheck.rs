@@ -76,7 +76,8 @@ fn phases(
         let Some(form) = slots.get(&slot.number()) else { return fallback };
         let is_on_target = form.backend_addr == target.as_str();
         match batch.phase {
-            // Both deletions keep the slots that a proxy serves from their server.
+            // `Cleaning` and `Discarding` both delete keys, but never those of a slot that a proxy
+            // serves from that server. So they are safe whatever has happened to the slots.
             MovePhase::Migrating if batch.is_copy && is_on_target => MovePhase::Cleaning,
             MovePhase::Cleaning => MovePhase::Cleaning,
             _ if batch.is_copy => MovePhase::Discarding,

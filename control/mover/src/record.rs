@@ -100,7 +100,8 @@ pub(crate) struct Batch {
     /// The state of the batch's copy. Not saved.
     #[serde(skip)]
     pub(crate) copy: Option<CopyReport>,
-    /// How requests move their keys, as a number of the slot forms.
+    /// How requests move their keys: the `forward_method` of the slot forms. It is 1 for
+    /// `codis-async`, and 0 for the other methods.
     pub(crate) forward_method: u8,
     /// Where both servers have a key, the target's copy is the current one: the target had no key
     /// of the slots before the first one moved. Does not apply to a rollback.
@@ -233,6 +234,7 @@ impl Batch {
             self.keeps_target = false;
         }
         self.attempt += u64::from(phase == MovePhase::Preparing);
+        // Each of these two phases begins with an order that may be sent only once (`lock.rs`).
         self.is_lock_owner = matches!(phase, MovePhase::Preparing | MovePhase::Migrating);
         self.phase = phase;
         self.is_rolling_back = is_rolling_back;
@@ -299,7 +301,7 @@ impl MoveRecord {
 
     /// Applies an operator's change.
     pub(crate) fn control(&mut self, control: MoveControl) {
-        // A paused move would not roll back.
+        // Every other change also ends a pause. A cancelled move would otherwise not roll back.
         self.is_paused = control == MoveControl::Pause;
         self.is_cancelled |= control == MoveControl::Cancel;
         self.request.options.allow_eviction |= control == MoveControl::AllowEviction;
@@ -365,7 +367,7 @@ impl MoveRecord {
             MovePhase::Cleaning => counts.keys_on_target += std::mem::take(&mut batch.copied).0,
             _ => {}
         }
-        // The total was an estimate.
+        // Before a copy, the keys are only estimated. At the end, the real count replaces that.
         if self.batches.iter().all(|batch| batch.is_copy && batch.phase == MovePhase::Done) {
             self.counts.keys_total = Some(self.counts.keys_moved);
         }

@@ -70,7 +70,8 @@ async fn include_in_moves(moves: &Rc<Moves>, addr: &str) -> bool {
         return false;
     }
     let runs: Vec<_> = moves.open_runs().into_iter().filter(is_without).collect();
-    // The participants of a lock do not change while it is open.
+    // The participants of a lock must not change while it is open, and a request that is being
+    // checked has its list of proxies already. The restarted proxy asks again.
     if moves.has_reserved() || runs.iter().any(|run| has_open_lock(&run.record.borrow())) {
         return false;
     }
@@ -128,6 +129,7 @@ pub(crate) async fn rejoin(moves: &Rc<Moves>, open_locks: &[LockForm]) {
             return;
         };
         is_outdated |= answer.sequence > own.sequence;
+        // If this proxy was declared lost, moves have gone on without it, even without a new lock.
         is_outdated |= answers.iter().any(|(_, answer)| answer.was_forgotten);
         if !is_outdated {
             return;
@@ -186,7 +188,8 @@ pub(crate) async fn follow(moves: &Moves, adopter: &str) {
     }
 }
 
-/// The answers of the other proxies.
+/// Asks the other proxies to include this one, again and again until each has done so or
+/// [`ANSWERS_TIMEOUT`] has passed. After that time, a "not included" also counts as an answer.
 async fn ask_all(
     moves: &Moves,
     own_addr: &str,

@@ -80,7 +80,7 @@ fn progress(record: &MoveRecord, run: &Run, now: Instant) -> Progress {
     let mut rate = run.rate.borrow_mut();
     let (keys, bytes) = rate.per_second(counts.keys_moved, counts.bytes_moved, now);
     let left = counts.keys_total.map(|total| total.saturating_sub(counts.keys_moved));
-    let is_on_its_way = !record.is_over() && !record.is_cancelled && keys > 0.0;
+    let is_progressing = !record.is_over() && !record.is_cancelled && keys > 0.0;
     #[expect(
         clippy::cast_precision_loss,
         clippy::cast_possible_truncation,
@@ -88,7 +88,7 @@ fn progress(record: &MoveRecord, run: &Run, now: Instant) -> Progress {
         reason = "an estimate"
     )]
     let eta_seconds =
-        if is_on_its_way { left.map(|left| (left as f64 / keys).ceil() as u64) } else { None };
+        if is_progressing { left.map(|left| (left as f64 / keys).ceil() as u64) } else { None };
     Progress {
         // A batch that was rolled back is also `Done`, but its slots are back on the source.
         slots_done: slots(|batch| {

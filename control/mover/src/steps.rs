@@ -72,11 +72,11 @@ pub(crate) async fn take(
             Ok(Some(lock::revert(&work).await))
         }
         MoveStep::Fill(_) => {
-            agree(&work).await?;
+            confirm_slots(&work).await?;
             finish(&work).await.map(Some)
         }
         // If the target was replaced, the next step uses the new one.
-        MoveStep::MoveKeys | MoveStep::CheckSource if !agree(&work).await? => Ok(None),
+        MoveStep::MoveKeys | MoveStep::CheckSource if !confirm_slots(&work).await? => Ok(None),
         MoveStep::MoveKeys => Ok(move_keys(&work).await?),
         MoveStep::CheckSource => Ok(check_source(&work).await?),
         MoveStep::Nothing => Ok(None),
@@ -120,7 +120,8 @@ async fn begin(work: &Work) -> Result<Option<MoveEvent>, StepError> {
     if is_copy(work) && copying::begin(work, unmoved == work.slots, is_new).await? {
         return Ok(Some(MoveEvent::CopyBegun));
     }
-    // Slots that migrate already have keys on both servers. A refusal would not protect them.
+    // If all slots migrate already, they have keys on both servers and a refusal would not protect
+    // them. So the checks are skipped.
     let method = if unmoved.is_empty() {
         work.transfer().method().await?
     } else {
@@ -142,8 +143,9 @@ async fn begin(work: &Work) -> Result<Option<MoveEvent>, StepError> {
     Ok(Some(MoveEvent::Begun))
 }
 
-/// Ends slots that newer moves have migrated, to the target or to another server. Returns the result of
-/// the step if there are any.
+/// Ends slots that newer moves have migrated, to the target or to another server. Returns `None` if
+/// there are none. `Some(Some(event))` ends the whole batch. `Some(None)` means that some slots
+/// were split off, and the step must be repeated for the rest.
 fn end_changed_slots(
     work: &Work,
     on_target: &[SlotId],
@@ -221,7 +223,7 @@ pub(crate) async fn ask_tables(proxies: &[Named]) -> Result<Vec<Vec<SlotForm>>, 
 
 /// Checks that the proxies still have the slots of this move. False if the target was replaced; the
 /// move then uses the new one.
-async fn agree(work: &Work) -> Result<bool, StepError> {
+async fn confirm_slots(work: &Work) -> Result<bool, StepError> {
     let (others, group, is_rolling_back) = {
         let record = work.run.record.borrow();
         let batch = record.batches.get(work.index).ok_or(StepError::NoBatch)?;
@@ -235,7 +237,8 @@ async fn agree(work: &Work) -> Result<bool, StepError> {
     let forms = named.flat_map(|((_, proxy), table)| {
         table.iter().filter(of_batch).map(|form| (proxy.name(), form))
     });
-    // A rollback ends on the original source, even if that was replaced.
+    // A rollback ends on the original source, even if that was replaced. With group 0, `agreed`
+    // accepts no other server of the group.
     let group = if is_rolling_back { 0 } else { group };
     let may_be_finished = work.may_be_finished();
     match agreed(forms, &work.source, &work.target, group, may_be_finished)? {
@@ -260,7 +263,8 @@ pub(crate) async fn drop_changed_slots(work: &Work) -> Result<Option<MoveEvent>,
         let record = work.run.record.borrow();
         let batch = record.batches.get(work.index).ok_or(StepError::NoBatch)?;
         let (source, target) = record.servers(batch);
-        // The direction changes when the slots are locked.
+        // The record has the new direction already, but the proxies only get it when the slots are
+        // locked. Until then, their slots are compared with the old direction.
         let is_before_turn = batch.phase == MovePhase::Pending && batch.has_turned();
         let (source, target) = if is_before_turn { (target, source) } else { (source, target) };
         (record.request.proxies.clone(), source, target)
