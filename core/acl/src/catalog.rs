@@ -18,7 +18,8 @@ pub(crate) struct Catalog {
 impl Catalog {
     pub(crate) fn get() -> &'static Self {
         static CATALOG: OnceLock<Catalog> = OnceLock::new();
-        // Without a table, every rule is refused.
+        // If the table cannot be loaded, the catalog is empty, so rules that name its commands or
+        // categories are refused.
         CATALOG
             .get_or_init(|| CommandTable::load().map(|table| Self::of(&table)).unwrap_or_default())
     }
@@ -41,6 +42,7 @@ impl Catalog {
     /// The commands and subcommands with their names, without containers.
     pub(crate) fn commands(&self) -> impl Iterator<Item = (&[u8], CommandId)> {
         self.ids.iter().filter_map(|(name, ids)| match ids[..] {
+            // A container also has the ids of its subcommands, so one id means a plain command.
             [id] if !name.starts_with(b"@") => Some((&name[..], id)),
             _ => None,
         })

@@ -25,7 +25,10 @@ struct Parts<'r> {
 pub fn common_selectors(rules: &[Rule], limit: &[Rule]) -> Vec<Vec<Rule>> {
     let everything = ["+@all", "~*", "&*"].map(Rule::from);
     let limits = selectors(if limit.is_empty() { &everything } else { limit });
-    selectors(rules).iter().flat_map(|own| limits.iter().map(|limit| own.within(limit))).collect()
+    selectors(rules)
+        .iter()
+        .flat_map(|own| limits.iter().map(|limit| own.intersect(limit)))
+        .collect()
 }
 
 fn selectors(rules: &[Rule]) -> Vec<Parts<'_>> {
@@ -61,11 +64,12 @@ impl<'r> Parts<'r> {
 
     fn add_keys(&mut self, rule: &'r [u8]) {
         let mut halves = rule.splitn(2, |byte| *byte == b'~');
+        // `%R~pattern` has its letters after the `%`. A plain `~pattern` has none and allows both.
         let access = halves.next().and_then(|start| start.get(1..)).unwrap_or(b"RW");
         self.keys.extend(halves.next().map(|pattern| (access.to_ascii_uppercase(), pattern)));
     }
 
-    fn within(&self, limit: &Self) -> Vec<Rule> {
+    fn intersect(&self, limit: &Self) -> Vec<Rule> {
         let keys = self.keys.iter().flat_map(|(own, first)| {
             limit.keys.iter().filter_map(move |(other, second)| {
                 let sign: &[u8] = match [b'R', b'W']
@@ -93,14 +97,14 @@ impl<'r> Parts<'r> {
             }
         });
         // Servers refuse a pattern after the one for all names.
-        let tidy = |rules: Vec<Rule>, all: &[u8]| {
+        let only_all_if_present = |rules: Vec<Rule>, all: &[u8]| {
             if rules.iter().any(|rule| rule == all) { vec![all.to_vec()] } else { rules }
         };
         let mut rules = vec![b"resetchannels".to_vec()];
         rules.extend(
-            tidy(keys.collect(), b"~*")
+            only_all_if_present(keys.collect(), b"~*")
                 .into_iter()
-                .chain(tidy(channels.collect(), b"&*"))
+                .chain(only_all_if_present(channels.collect(), b"&*"))
                 .chain(databases),
         );
         rules.extend(common_commands(&self.commands, &limit.commands));
@@ -114,6 +118,7 @@ fn storable(sign: &[u8], pattern: &[u8]) -> Option<Rule> {
     match pattern.strip_suffix(b")") {
         _ if pattern.iter().any(|byte| b"\"'".contains(byte)) => None,
         Some(start) if start.contains(&b'[') || start.ends_with(b"\\") => None,
+        // `[)]` matches the same character, but does not end the rule with a parenthesis.
         Some(start) => Some([sign, start, b"[)]"].concat()),
         None => Some([sign, pattern].concat()),
     }
@@ -129,7 +134,9 @@ fn narrower<'p>(first: &'p [u8], second: &'p [u8]) -> Option<&'p [u8]> {
 
 /// The rules for the commands that both lists allow.
 fn common_commands(own: &[&[u8]], limit: &[&[u8]]) -> Vec<Rule> {
-    // A list that begins with all commands is applied by its removals, which also cover the commands of modules.
+    // If one list begins with `+@all`, the result is the other list followed by the removals of the
+    // first. Unlike a list of single commands, this also covers the commands of modules, which the
+    // table does not have.
     let begins_with_all = |rules: &[&[u8]]| {
         rules.first().is_some_and(|first| *first == b"+@all")
             && !rules.contains(&&b"nocommands"[..])

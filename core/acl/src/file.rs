@@ -49,12 +49,13 @@ impl AclUser {
                 self.permissions.apply(rule)?;
                 self.rules.retain(|rule| !rule.starts_with(b"("));
             }
-            // The servers check payloads as for the user of the proxy.
+            // Accepted and ignored: servers check payloads by the rules of the proxy's own user.
             b"sanitize-payload" | b"skip-sanitize-payload" => {}
             _ if self.passwords.apply(rule)? => {}
             _ => {
                 self.permissions.apply(rule)?;
-                // On a server, a selector starts with the channels of `acl-pubsub-default`.
+                // On a server, a selector starts with the channels of `acl-pubsub-default`, which
+                // may be all. Here it starts with none, so `resetchannels` makes both agree.
                 self.rules.push(match rule {
                     [b'(', rest @ ..] => [b"(resetchannels ", rest.trim_ascii_start()].concat(),
                     _ => rule.to_vec(),
@@ -100,6 +101,7 @@ impl UserFile {
     /// The first invalid line, with its number.
     pub fn parse(text: &[u8]) -> Result<Self, String> {
         let mut users = BTreeMap::new();
+        // Some editors begin a file with a byte order mark.
         let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
         let lines = text
             .split(|byte| *byte == b'\n')

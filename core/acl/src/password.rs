@@ -57,6 +57,7 @@ impl Passwords {
     /// Whether a login is valid. `nopass` does not count if the proxy has a password of its own.
     #[must_use]
     pub fn accepts(&self, password: &PasswordHash, has_proxy_password: bool) -> bool {
+        // `ct_eq` takes constant time, so the duration does not reveal how much of a hash matches.
         let is_known =
             self.hashes.iter().any(|hash| hash.0.as_bytes().ct_eq(password.0.as_bytes()).into());
         self.is_enabled && (is_known || (self.accepts_any && !has_proxy_password))

@@ -42,7 +42,7 @@ impl AclPermissions {
     pub fn apply(&mut self, rule: &[u8]) -> Result<(), &'static str> {
         match rule {
             [b'(', inner @ .., b')'] => {
-                // Servers would remove the quotes.
+                // Servers would remove the quotes, and so understand the rule differently.
                 if inner.iter().any(|byte| b"\"'".contains(byte)) {
                     return Err("a selector cannot contain quotes");
                 }
@@ -121,7 +121,8 @@ impl AclPermissions {
             };
             key.map(Denial::Key).or_else(|| channel().map(Denial::Channel))
         };
-        // The first selector that allows the request ends the search.
+        // A selector that allows the request has no denial, so `?` ends the search with `None`.
+        // Otherwise the greatest denial remains: that of the selector which has allowed the most.
         let denial = self
             .selectors()
             .try_fold(Denial::Command, |most, selector| Some(most.max(denial_of(selector)?)));

@@ -14,10 +14,12 @@ pub(crate) struct Pattern {
 
 impl Pattern {
     pub(crate) fn parse(text: &[u8]) -> Result<Self, &'static str> {
+        // 0xb is the vertical tab: white space for C, but not for `is_ascii_whitespace`.
         if text.iter().any(|byte| byte.is_ascii_whitespace() || matches!(byte, 0 | 0xb)) {
             return Err("a pattern cannot contain spaces");
         }
-        // Servers compare such bytes as signed or unsigned numbers, depending on their processor.
+        // In a range like `[a-z]`, servers compare bytes above 127 as signed or unsigned numbers,
+        // depending on their processor. So the proxy cannot know what they would match.
         if text.contains(&b'[') && !text.is_ascii() {
             return Err("a pattern with `[` must consist of ASCII characters");
         }
@@ -182,7 +184,8 @@ impl Selector {
                     // The command's categories are unknown, so it may be in any category that is removed.
                     None => !allows,
                 });
-            // A new subcommand of a known command.
+            // If the name is in the catalog, the request has an unknown subcommand of a known
+            // command. Only an unrestricted `+@all` allows that.
             let is_known = Catalog::get().ids(&name).is_some();
             return self.has_all_commands
                 || (!is_known && named.map_or(self.has_other_commands, |(_, allowed)| *allowed));

@@ -166,12 +166,13 @@ impl Answer<'_, '_> {
     fn command_info(&mut self, command: &Command) {
         let info = data::parse(command.info);
         let elements = data::elements(&info).unwrap_or_default();
+        // The stored entry lacks its last element, the subcommands.
         encode::array_header(self.out, elements.len() + 1);
         for element in elements {
             data::encode(element, self.protocol, self.out);
         }
         match enabled_sub_commands(self.table, command).count() {
-            // Redis returns a set if it is empty, and an array otherwise.
+            // Redis returns the subcommands as a set if there are none, and as an array otherwise.
             0 => data::encode_header(Aggregate::Set, 0, self.protocol, self.out),
             count => encode::array_header(self.out, count),
         }
@@ -209,6 +210,7 @@ impl Answer<'_, '_> {
         let docs = data::parse(command.docs);
         let pairs = data::elements(&docs).unwrap_or_default();
         let sub_commands = enabled_sub_commands(self.table, command).count();
+        // The count includes keys and values, so the entry `subcommands` adds two.
         let sub_pairs = if sub_commands == 0 { 0 } else { 2 };
         data::encode_header(Aggregate::Map, pairs.len() + sub_pairs, self.protocol, self.out);
         for element in pairs {

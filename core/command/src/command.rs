@@ -46,7 +46,7 @@ pub struct Command {
     pub(crate) arity: i32,
     pub(crate) flags: Flags,
     pub(crate) policy: Policy,
-    /// For a container: whether any of its subcommands is supported.
+    /// Whether the proxy supports the command; for a container, any of its subcommands.
     pub(crate) is_supported: bool,
     /// Whether Redis 7.0 does not have the command, and the proxy cannot offer it with every server.
     pub(crate) is_newer: bool,
@@ -240,7 +240,8 @@ impl Command {
     pub fn only_key(&self, args: usize) -> Option<usize> {
         let is_forwarded =
             self.policy == Policy::Keyed && self.sub_commands.is_empty() && self.takes(args);
-        // With placement rules, the slot of a key can depend on its database.
+        // MOVE is excluded: with placement rules, its key may have another slot in the new
+        // database, which has to be checked first.
         let single = self.key_rule.single()?;
         if is_forwarded && !self.is_unknown() && self.name() != "move" {
             Some(single)

@@ -146,7 +146,8 @@ impl Converter {
             let text = text.strip_suffix(b"\r\n").unwrap_or_default();
             match std::str::from_utf8(text) {
                 Ok(number) if number.parse::<f64>().is_ok() => encode::double(out, number),
-                // A line break in other text would end the reply early.
+                // Text that is no number stays a bulk string. A double ends at the first line
+                // break, which such text may contain.
                 _ => encode::bulk(out, text),
             }
             self.double = None;
@@ -163,6 +164,7 @@ impl Converter {
                 return Ok(len);
             }
             _ if *shape == ReplyShape::BarePair => return Err(ReplyError::Malformed(b'*')),
+            // `$-1` and `*-1` are the only lines of these types.
             Item::Line { len } if matches!(piece, [b'$' | b'*', ..]) => {
                 encode::null(out);
                 return Ok(len);
@@ -262,6 +264,7 @@ impl Converter {
         match level.elements {
             Elements::Each(shape) => shape,
             Elements::Last(count, shape) if remaining <= count => shape,
+            // The count is even, so an odd number remains at the second element of each pair.
             Elements::Pairs(shape) | Elements::Values(shape) if !remaining.is_multiple_of(2) => {
                 shape
             }
@@ -269,6 +272,7 @@ impl Converter {
                 encode::array_header(out, 2);
                 &ReplyShape::Same
             }
+            // The second of three elements: the score, which begins the pair.
             Elements::Triples if remaining % 3 == 2 => {
                 encode::array_header(out, 2);
                 &ReplyShape::Double

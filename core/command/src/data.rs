@@ -167,6 +167,7 @@ pub(crate) fn encode_header(kind: Aggregate, count: usize, protocol: Protocol, o
         (Protocol::Resp3, Aggregate::Map) => (b'%', count / 2),
         (Protocol::Resp2, _) | (Protocol::Resp3, Aggregate::Array) => (b'*', count),
     };
+    // The three headers differ only in their first byte, so that of an array is overwritten.
     let start = out.len();
     encode::array_header(out, count);
     if let Some(first) = out.get_mut(start) {

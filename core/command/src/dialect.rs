@@ -33,7 +33,7 @@ pub enum Dialect {
 
 /// Full names of the commands that Codis 1.9 and RebornDB forbid. The last line is not in their
 /// lists: it contains similar commands of their servers.
-const FORBIDDEN_FIRST: &[&str] = &[
+const FORBIDDEN_CODIS1: &[&str] = &[
     "keys move object rename renamenx sort scan bitop msetnx randomkey dbsize flushall flushdb",
     "blpop brpop brpoplpush discard exec multi unwatch watch",
     "psubscribe publish punsubscribe subscribe unsubscribe",
@@ -67,7 +67,7 @@ impl Dialect {
         let lists = match self {
             Self::Redis | Self::Codis3 | Self::Samaritan => &[],
             Self::Codis2 => FORBIDDEN_CODIS2,
-            Self::Codis1 | Self::Reborn => FORBIDDEN_FIRST,
+            Self::Codis1 | Self::Reborn => FORBIDDEN_CODIS1,
         };
         lists.iter().flat_map(|list| list.split(' '))
     }

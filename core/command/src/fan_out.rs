@@ -79,6 +79,7 @@ fn items(slots: KeySlots<'_>, kind: FanOutKind, args: &Args<'_>) -> Option<Vec<I
     }
     let mut items = Vec::with_capacity(keys);
     let mut index = 1;
+    // A span covers only the content. The next argument's header begins after its CRLF.
     let mut start = args.span(0)?.end + 2;
     while index <= keys {
         let end = args.span(index + step - 1)?.end + 2;
@@ -197,6 +198,7 @@ impl FanOutRequest {
             let start = out.len();
             encode_beginning(kind, size.keys, 0, out);
             part.range = start..out.len();
+            // Reserves room for the keys. The range grows over it while they are copied below.
             out.resize(out.len() + size.bytes, 0);
         }
         // ORDER: each key is appended to its part, so the keys of a part stay in order.
@@ -220,7 +222,8 @@ impl FanOutRequest {
     ) -> Option<(SmallVec<[Part; 4]>, Owners)> {
         let mut parts: SmallVec<[Part; 4]> = SmallVec::new();
         let mut owners: Owners = smallvec![0; self.items.len()];
-        // Destinations and their parts. A search would end at a random place, which the processor cannot predict.
+        // A small cache from destinations to their parts. It avoids a search of `parts` for each
+        // key, which is slow because the processor cannot predict where it ends.
         let mut recent = [None; RECENT_DESTINATIONS];
         for (place, (item, owner)) in self.items.iter().zip(owners.as_mut_slice()).enumerate() {
             let destination = destination_of(place, item.slot);

@@ -18,7 +18,7 @@ pub fn glob_matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
             pattern = rest;
             continue;
         }
-        match (one(pattern, text.first().copied()), text) {
+        match (match_byte(pattern, text.first().copied()), text) {
             (Some(rest), [_, text_rest @ ..]) => {
                 pattern = rest;
                 text = text_rest;
@@ -37,7 +37,7 @@ pub fn glob_matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
 }
 
 /// Matches one byte; returns the rest of the pattern.
-fn one(pattern: &[u8], byte: Option<u8>) -> Option<&[u8]> {
+fn match_byte(pattern: &[u8], byte: Option<u8>) -> Option<&[u8]> {
     let byte = byte?;
     match pattern {
         [b'?', rest @ ..] => Some(rest),

@@ -123,5 +123,6 @@ pub(crate) fn key_patterns<'a>(command: &Command, args: &Args<'a>) -> SmallVec<[
         }
         _ => return SmallVec::new(),
     };
+    // The text before the first special character. Without a pattern it is empty: all keys.
     glob.unwrap_or_default().split(|byte| b"*?[\\".contains(byte)).take(1).collect()
 }

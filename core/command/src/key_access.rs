@@ -20,6 +20,8 @@ impl KeyAccess {
         (self.reads || !needed.reads) && (self.writes || !needed.writes)
     }
 
+    /// The access that the flags of a key spec need. With `variable_flags` it depends on the
+    /// arguments, so both kinds are assumed.
     pub(crate) fn of_flags<'f>(flags: impl Iterator<Item = &'f str>) -> Self {
         flags.fold(Self::default(), |access, flag| match flag {
             "access" => Self { reads: true, ..access },

@@ -131,6 +131,7 @@ impl Command {
     pub(crate) fn may_have_key_at(&self, index: usize) -> Option<bool> {
         let has_fixed_keys = matches!(self.key_rule, KeyRule::Single(_) | KeyRule::Specs)
             && !self.key_specs.is_empty()
+            // COPY and MOVE can write to another database, so their positions do not tell all keys.
             && !matches!(self.name(), "copy" | "move");
         if !has_fixed_keys {
             return None;
@@ -200,6 +201,8 @@ impl KeySpec {
     pub(crate) fn range(first: i64, last: i64, step: i64) -> Option<Self> {
         let index = usize::try_from(first).ok().filter(|first| *first > 0)?;
         let step = usize::try_from(step).ok().filter(|step| *step > 0)?;
+        // A key spec counts the last key from the first one. A negative number counts from the end
+        // of the request in both forms, so it stays.
         let last_key = if last >= first { last - first } else { last };
         let find = Find::Range { last_key, step, limit: 0 };
         Some(Self { begin: Begin::Index(index), find, flags: Vec::new(), access: KeyAccess::ALL })
@@ -333,7 +336,7 @@ fn find_from(
         Find::KeyNum { number, first_key, step } => {
             let count = args.get(begin + number).and_then(strict_count).ok_or(KeysNotFound)?;
             let first = begin + first_key;
-            // MSETEX has a value after each key.
+            // The keys are `step` arguments apart: MSETEX has a value after each key.
             let others = count.checked_sub(1).and_then(|others| others.checked_mul(step));
             let last = others.and_then(|others| first.checked_add(others));
             (first, last.ok_or(KeysNotFound)?, step)

@@ -50,7 +50,8 @@ use crate::policy::RefusalReason;
 use modules::Correction;
 pub use modules::module_keys;
 
-/// The maximum number of names that are remembered. If there are more, all are forgotten and asked for again.
+/// The maximum number of names that are remembered. At the limit, the names that no server has
+/// described are forgotten first. If that frees no room, all are, and are asked for again.
 const NAMES_MAX: usize = 1024;
 
 /// Longer names are never asked for.
@@ -254,6 +255,8 @@ impl Learned {
 
     /// Reads an entry of the reply to `COMMAND INFO`. Servers before 7.0 have no key specs.
     fn read(info: &Value) -> Option<Self> {
+        // The fields: 0 name, 1 arity, 2 flags, 3 to 5 the first key, the last key and the step, 6
+        // ACL categories, 8 key specs, 9 subcommands.
         let fields = data::elements(info)?;
         let number = |index: usize| fields.get(index).and_then(Value::as_i64);
         let flags: Vec<&str> = data::texts(fields.get(2)?).collect();
@@ -272,7 +275,8 @@ impl Learned {
             None => KeySpec::range(number(3)?, number(4)?, number(5)?)
                 .map(|spec| Vec::from_iter([spec])),
         };
-        // With this flag, a module computes the positions itself.
+        // With `movablekeys`, a module computes the positions of its keys itself, so the described
+        // ones cannot be trusted.
         let is_computed = flags.contains(&"movablekeys") && flags.contains(&"module");
         let key_specs = key_specs.filter(|specs| {
             !specs.is_empty() && !is_computed && specs.iter().all(KeySpec::is_complete)

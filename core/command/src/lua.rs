@@ -62,7 +62,8 @@ impl CommandTable {
     }
 }
 
-/// If the analysis has not seen all commands, the mere name of one that leaves the database counts.
+/// For a script whose commands the analysis may not all have seen: any string that is the name of a
+/// command like SELECT counts as a use of another database.
 fn doubt_other_databases(tokens: &[(Token<'_>, usize)], uses: &mut KeyUses<'_>) {
     for (token, line) in tokens {
         if let Token::Text(text) = token

@@ -192,7 +192,7 @@ impl Merge {
                 Some(Err(_)) | None => return Err(Failure::WrongForm),
             }
         }
-        // With too many values, their assignment to the keys is unknown.
+        // If a part has more values than keys, it is unknown which value belongs to which key.
         if cursors.iter_mut().any(|cursor| cursor.next().is_some()) {
             return Err(Failure::WrongForm);
         }

@@ -43,6 +43,7 @@ pub fn parse<T>(line: &[u8], visit: impl FnOnce(&MonitorLine<'_>) -> T) -> Optio
 pub fn may_concern_script(line: &[u8]) -> bool {
     let mut words = line.splitn(4, |byte| *byte == b' ').skip(2);
     words.next() == Some(b"lua]")
+        // The four letters after the opening quote cover all forms of EVAL and FCALL.
         || words.next().and_then(|request| request.get(1..5)).is_some_and(|name| {
             name.eq_ignore_ascii_case(b"eval") || name.eq_ignore_ascii_case(b"fcal")
         })
@@ -56,6 +57,7 @@ pub fn script_name(
 ) -> ScriptName {
     let given = args.get(1).unwrap_or_default();
     if matches!(command.name(), "eval" | "eval_ro") {
+        // Two hex digits in lower case for each byte.
         let digits = digest_of(given).map(|byte| {
             [byte >> 4, byte & 15].map(|nibble| nibble + if nibble < 10 { b'0' } else { b'a' - 10 })
         });

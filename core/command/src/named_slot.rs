@@ -55,6 +55,7 @@ fn quoted(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     for letter in String::from_utf8_lossy(text).chars() {
         match u8::try_from(letter).ok().filter(u8::is_ascii) {
+            // Rust escapes a single quote, but Go does not.
             Some(byte) if byte != b'\'' => out.extend(byte.escape_ascii()),
             _ => out.extend(letter.encode_utf8(&mut [0; 4]).bytes()),
         }

@@ -59,6 +59,7 @@ impl ServerParameter {
     /// Merges the values of all primaries. `None` without any.
     #[must_use]
     pub fn merged(self, values: &[String]) -> Option<String> {
+        // The value with the lowest rank promises least, so it holds for every server.
         let least = |rank: fn(&str) -> u8| values.iter().min_by_key(|value| rank(value)).cloned();
         match self {
             Self::AppendOnly => least(|value| (value == "yes").into()),
@@ -71,6 +72,7 @@ impl ServerParameter {
                 let limits: Vec<u64> =
                     values.iter().map(|text| bytes(text)).collect::<Option<_>>()?;
                 let total = limits.iter().copied().reduce(u64::saturating_add)?;
+                // 0 means no limit, and one server without a limit leaves the total without one.
                 Some(if limits.contains(&0) { 0 } else { total }.to_string())
             }
             Self::Notifications => {

@@ -254,13 +254,14 @@ impl CommandTable {
 pub fn command_keys<'a>(command: &Command, args: &Args<'a>) -> SmallVec<[&'a [u8]; 4]> {
     let mut keys: SmallVec<[&[u8]; 4]> = SmallVec::new();
     let mut positions: SmallVec<[KeyPosition; 16]> = SmallVec::new();
-    // If some keys cannot be found, use the others, as in `forward`.
+    // If some keys cannot be found, use those before them, as in `forward_slot`.
     let _unfindable = keys::find(command, args, &mut positions);
     let named = positions.iter().filter_map(|position| args.get(position.index));
     if positions.len() <= COMPARED_KEYS_MAX {
         keys.reserve(positions.len());
         for key in named {
-            // Keys of one request often differ only at their end.
+            // Keys of one request often differ only at their end, so comparing the last byte first
+            // is faster.
             if !keys.iter().any(|known| known.last() == key.last() && *known == key) {
                 keys.push(key);
             }
@@ -283,8 +284,9 @@ fn plan_command(
     if !command.takes(args.len()) {
         return Plan::Reject(Rejection::wrong_arity(command));
     }
-    plan_of(slots, command, args)
-        .unwrap_or_else(|rejection| one_server(table, rejection, command, args, slots))
+    plan_of(slots, command, args).unwrap_or_else(|rejection| {
+        unsplit_if_dialect_allows(table, rejection, command, args, slots)
+    })
 }
 
 /// Plans a request whose command the table does not contain, if a server has described it.
@@ -316,7 +318,7 @@ fn refused_because_of_compression(command: &str) -> Rejection {
 /// Plans a request with keys in several slots that cannot be split. Codis proxies send it to
 /// the server of the first key. This is correct if that server has all of the keys.
 #[cold]
-fn one_server(
+fn unsplit_if_dialect_allows(
     table: &CommandTable,
     rejection: Rejection,
     command: &Command,
@@ -400,7 +402,7 @@ fn plan_of(slots: KeySlots<'_>, command: &Command, args: &Args<'_>) -> Result<Pl
         Policy::Container => Err(Rejection::wrong_arity(command)),
         Policy::Operator(_) => without_operators(command, args),
         Policy::ClusterSlot if command.is_supported && slots.key_space() == KeySpace::Cluster => {
-            // Any node returns the error for an invalid slot.
+            // An invalid slot is forwarded, too, so that a node returns its own error text.
             let number = args.get(2).and_then(|slot| std::str::from_utf8(slot).ok()?.parse().ok());
             let slot =
                 number.and_then(|number| KeySpace::Cluster.slot(number)).unwrap_or(KEYLESS_SLOT);

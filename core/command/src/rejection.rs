@@ -252,7 +252,8 @@ impl Rejection {
         let has_own_arity = match (dialect, self) {
             (Dialect::Codis3, Self::WrongArity { command }) => CODIS3_OWN.contains(&&**command),
             (Dialect::Codis2, Self::WrongArity { command }) => {
-                // It forwards MSET with at most one pair without checking it.
+                // Codis 2.0 only checks MSET if it has more than one pair. A shorter one gets the
+                // error of the server.
                 CODIS2_OWN.contains(&&**command) || (&**command == "mset" && args.len() > 3)
             }
             _ => false,
@@ -262,7 +263,8 @@ impl Rejection {
             Dialect::Codis3 if is_forbidden => {
                 one_line(&[b"ERR handle request, command '", &name, b"' is not allowed"])
             }
-            // These two close the connection without an error.
+            // Codis 1.9 and 2.0 close the connection without an error, so there is no text to
+            // imitate.
             Dialect::Codis1 | Dialect::Codis2 if is_forbidden => {
                 one_line(&[b"ERR command '", &name, b"' is not allowed"])
             }

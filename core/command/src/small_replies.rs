@@ -6,7 +6,7 @@
 
 use std::sync::LazyLock;
 
-/// The names of the commands.
+/// The names of the commands. They must stay sorted, because `args_max` uses a binary search.
 const ALWAYS: &str = "\
     append arcount ardel ardelrange arinsert arlen armset arnext arring arseek arset bitcount \
     bitop bitpos copy decr decrby del delex delifeq digest exists expire expireat expiretime \

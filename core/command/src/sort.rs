@@ -48,6 +48,7 @@ pub(crate) fn options<'a>(args: &Args<'a>) -> impl Iterator<Item = SortOption<'a
                 Some(pattern) if args.is_word(at, "get") => {
                     return Some(SortOption::Get(pattern));
                 }
+                // An invalid option ends the iteration.
                 _ => index = args.len(),
             }
         }
@@ -79,7 +80,8 @@ fn stays_in_slot(slots: KeySlots<'_>, pattern: &[u8], key: &[u8]) -> bool {
     if pieces.next().is_none() {
         return true;
     }
-    // The element must not be able to change the slot.
+    // The element replaces the `*` and can be any text, so the part before it must decide the slot
+    // alone.
     slots.slot_of_beginning(before) == Some(slots.slot_of(key))
 }
 

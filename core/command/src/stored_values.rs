@@ -148,6 +148,7 @@ pub fn values_in_reply(name: &[u8]) -> Option<ReadValues> {
 pub fn stored_values(args: &Args<'_>) -> StoredValues {
     use ReadValues::{EverySecond, Length, Sorted};
     use WrittenValues::{At, CountedPairs, EverySecondFrom};
+    // A buffer on the stack for the name in lower case. All commands below fit into it.
     let mut name = [0; 12];
     let given = args.get(0).unwrap_or_default();
     let Some(name) = name.get_mut(..given.len()) else { return StoredValues::default() };

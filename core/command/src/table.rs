@@ -358,7 +358,8 @@ fn command(id: CommandId, entry: data::Entry, policy: Policy) -> Result<Command,
         .and_then(Value::as_i64)
         .and_then(|arity| i32::try_from(arity).ok())
         .ok_or_else(|| wrong("arity"))?;
-    // Other servers return the same error for additional arguments.
+    // A negative arity allows more arguments. An older server refuses them itself, with the same
+    // error that the proxy would return.
     let takes_more = WITH_NEWER_OPTIONS.contains(&entry.name.as_str());
     let arity = if takes_more { -arity.abs() } else { arity };
     let mut flags = Flags::default();
@@ -373,7 +374,7 @@ fn command(id: CommandId, entry: data::Entry, policy: Policy) -> Result<Command,
             _ => {}
         }
     }
-    // The data of newer commands has no tips.
+    // The data of newer commands has no tips, so they cannot be known to be deterministic.
     let mut tips = info.get(7).into_iter().flat_map(data::texts);
     flags.deterministic = !entry.is_newer && tips.all(|tip| tip != "nondeterministic_output");
     let key_specs = info
@@ -421,7 +422,8 @@ fn link_sub_commands(commands: &mut [Command]) {
         if let Some(command) = commands.get_mut(index) {
             command.is_supported = match command.policy {
                 Policy::Container => has_supported,
-                // It depends on `cluster_clients`.
+                // `with_rules` has set this from `cluster_clients`; the policy alone does not show
+                // it.
                 Policy::ClusterSlot => command.is_supported,
                 _ => command.policy.is_supported(),
             };
@@ -435,7 +437,8 @@ fn places(commands: &[Command]) -> Result<Box<[Place]>, TableError> {
     if commands.len() > PLACES / 2 {
         return Err(TableError::TooMany);
     }
-    // Newer commands come last, so that they do not take the first choice of a common one.
+    // Newer commands are inserted last. After a collision they then move to a later entry, and the
+    // common ones are found at the first attempt.
     let (newer, older): (Vec<_>, Vec<_>) = commands.iter().partition(|command| command.is_newer);
     for command in older.into_iter().chain(newer).filter(|command| !command.name.contains('|')) {
         let wrong = || TableError::Form { command: command.name.to_string(), part: "name" };

@@ -97,7 +97,8 @@ impl Compressor {
         if !looks_compressed && value.len() < threshold {
             return None;
         }
-        // Snappy cannot fail, and Samaritan can read the result.
+        // A value that looks compressed must be wrapped in any case. Snappy does that, because
+        // unlike zstd it cannot fail, and Samaritan can read the result.
         let algorithm = if looks_compressed { Algorithm::Snappy } else { algorithm };
         let mut stored = algorithm.header().to_vec();
         match algorithm {

@@ -64,7 +64,8 @@ impl SnappyEncoder {
         }
     }
 
-    /// Returns the compressed block, if it saves an eighth. Golang's encoder has the same rule.
+    /// Returns the compressed block, if it saves more than an eighth. Go's encoder has the same
+    /// rule.
     fn compress_block(&mut self, source: &[u8]) -> Option<&[u8]> {
         let len = self.encoder.compress(source, &mut self.block).ok()?;
         if len < source.len() - source.len() / 8 { self.block.get(..len) } else { None }
@@ -87,6 +88,7 @@ pub(crate) fn decompress(stream: &[u8], len: usize) -> Option<Vec<u8>> {
     let mut expanded = vec![0; len];
     let mut unused = expanded.as_mut_slice();
     for_each_block(stream, |block| {
+        // `take` moves the slice out of the closure's borrow, so that its rest can be stored back.
         let (target, rest) =
             std::mem::take(&mut unused).split_at_mut_checked(block.expanded_len)?;
         unused = rest;

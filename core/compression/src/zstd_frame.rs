@@ -33,6 +33,7 @@ impl ZstdCodec {
             }
         };
         out.reserve(zstd_safe::compress_bound(value.len()));
+        // The library writes at the start of a `Vec`. A cursor at its end makes it append.
         let position = out.len() as u64;
         let mut end = Cursor::new(out);
         end.set_position(position);

@@ -47,7 +47,8 @@ impl Cells {
         Self { rows: Self::EMPTY, rng: fastrand::Rng::with_seed(0) }
     }
 
-    /// Counts a request, and returns the known requests of its key.
+    /// Counts a request, and returns the known requests of its key: 1, for this request, if the key
+    /// gets no cell.
     #[inline]
     pub(crate) fn count(&mut self, hash: u64) -> u32 {
         let fingerprint = fingerprint(hash);
@@ -101,7 +102,8 @@ fn cell_of(rows: &mut [[Cell; ROW_LEN]; 2], hash: u64) -> Option<&mut Cell> {
     Some(if is_first { first } else { second })
 }
 
-/// The bits of the hash that do not select the cells.
+/// Bits 8 to 39 of the hash. Bits 40 to 63 select the cells, so they would not tell the keys of a
+/// cell apart.
 #[inline]
 fn fingerprint(hash: u64) -> u32 {
     (hash << 24 >> 32) as u32

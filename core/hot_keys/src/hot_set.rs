@@ -28,7 +28,8 @@ pub struct HotSet {
 }
 
 impl HotSet {
-    /// Adds an interval of the sampler, which has seen `all` keys.
+    /// Adds the hot keys of an interval of the sampler. `all` is the number of keys in all requests
+    /// of that interval.
     pub fn add(&mut self, found: &[HotKey], all: u32) {
         self.all = self.all.saturating_add(all);
         for hot in found {

@@ -72,7 +72,8 @@ impl Key {
         if !self.is_truncated() {
             return bytes.to_vec();
         }
-        // Half a character would make the whole text invalid.
+        // The cut may split a UTF-8 character, which would make the whole text invalid. An error
+        // without `error_len` means exactly that, and the partial character is dropped.
         let error = str::from_utf8(bytes).err().filter(|error| error.error_len().is_none());
         let start = error.and_then(|error| bytes.get(..error.valid_up_to())).unwrap_or(bytes);
         let mark = format!("... ({} bytes, hash {:016x})", self.full_len, self.hash);
@@ -85,7 +86,8 @@ impl Key {
     }
 }
 
-/// The hash of a whole key. It is the same in all workers, and never 0.
+/// The hash of a whole key. It is the same in all workers, and never 0, which is the hash of
+/// [`Key::EMPTY`].
 #[inline]
 fn hash(key: &[u8]) -> u64 {
     let mut state = E;
@@ -122,7 +124,8 @@ fn short_words(key: &[u8]) -> (u64, u64) {
     }
 }
 
-/// Both halves of the product depend on all bits of the factors.
+/// Mixes two words: multiplies them to 128 bits, and combines both halves of the product, so that
+/// the result depends on all bits of the factors.
 #[inline]
 fn mix(a: u64, b: u64) -> u64 {
     let (low, high) = a.carrying_mul(b, 0);

@@ -130,6 +130,8 @@ impl Sampler {
         }
     }
 
+    /// Increases the distance. The counts so far are multiplied by the old distance and set aside
+    /// first, because a sketch can only be scaled by one factor.
     #[cold]
     fn count_fewer(&mut self) {
         let hot_keys = self.take_counted();
@@ -150,7 +152,8 @@ impl Sampler {
         hot_keys
     }
 
-    /// Chooses the next counted request.
+    /// Chooses the next counted request. The distance is uniform in `1..2 * mean`, so its average
+    /// is `mean`. A fixed distance could keep missing a key in a repeating pattern of requests.
     #[inline]
     fn draw_distance(&mut self, mean: u32) {
         self.left = if mean == 1 { 1 } else { self.rng.u32(1..mean.saturating_mul(2)) };

@@ -113,6 +113,7 @@ struct Sets {
 impl Sets {
     #[inline]
     fn of(&mut self, hash: u64) -> Option<CandidateSet<'_>> {
+        // The number of sets is a power of two, so the mask gives the hash modulo that number.
         let set = usize::try_from(hash & (self.summaries.len() as u64 - 1)).ok()?;
         let summary = self.summaries.get_mut(set)?;
         let candidates = self.candidates.get_mut(set)?;
@@ -148,6 +149,7 @@ impl Sketch {
             return None;
         }
         self.cells.remove(hash);
+        // The key and the coldest candidate change places: that one's count goes back to the cells.
         let (hash, requests) = set.replace_coldest(Key::new(key), requests, hit);
         self.cells.restore(hash, requests);
         Some(Measurement { key: id, weight: 1 })
@@ -183,7 +185,7 @@ impl Sketch {
         hot_keys
     }
 
-    /// Removes all counts.
+    /// Removes all counts. The candidates can stay, because a place without requests is free.
     pub fn clear(&mut self) {
         self.sets.summaries.fill(Summary::default());
         self.cells.clear();

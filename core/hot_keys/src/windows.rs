@@ -157,10 +157,11 @@ impl Windows {
 
     /// Removes the half of the keys that has the lowest rates.
     fn remove_coldest(&mut self) {
-        let mut rates: Vec<_> = self.keys.iter().map(|(hash, key)| (key.rates(), *hash)).collect();
+        let mut rates: Vec<_> =
+            self.keys.iter().map(|(hash, key)| (key.rate_sum(), *hash)).collect();
         let (_, median, _) = rates.select_nth_unstable(KEYS_MAX / 2);
         let median = *median;
-        self.keys.retain(|hash, key| (key.rates(), *hash) > median);
+        self.keys.retain(|hash, key| (key.rate_sum(), *hash) > median);
     }
 
     /// Clears the parts that begin until now, and removes the keys without requests.
@@ -177,7 +178,7 @@ impl Windows {
             }
         }
         if has_advanced {
-            self.keys.retain(|_, key| key.rates() > 0);
+            self.keys.retain(|_, key| key.rate_sum() > 0);
         }
     }
 }
@@ -216,7 +217,8 @@ impl Clock {
         if now <= self.current {
             return None;
         }
-        // After a long pause, each part is cleared only once.
+        // After a long pause, the clock jumps to the oldest part that is still in the window, so
+        // that each part is cleared only once.
         self.current = (self.current + 1).max(now.saturating_sub(PARTS as u64 - 1));
         let part = self.part();
         if let Some(duration_ms) = self.durations_ms.get_mut(part) {
@@ -277,7 +279,7 @@ impl Tracked {
     }
 
     /// The sum of its request rates in all windows, in requests per 5 minutes.
-    fn rates(&self) -> u64 {
+    fn rate_sum(&self) -> u64 {
         let longest = Window::FiveMinutes.seconds();
         let series = Window::ALL.iter().zip(&self.series);
         series.map(|(window, series)| series.sum.requests() * (longest / window.seconds())).sum()

@@ -51,6 +51,7 @@ impl<'a> RdbCursor<'a> {
         let bytes = self.array::<N>()?;
         let number = bytes.iter().rev().fold(0, |number, byte| (number << 8) | i64::from(*byte));
         let unused = 64 - 8 * N;
+        // Shifting up and back extends the sign bit of the `N` bytes to 64 bits.
         Ok((number << unused) >> unused)
     }
 
@@ -59,7 +60,7 @@ impl<'a> RdbCursor<'a> {
         Ok(u64::try_from(self.signed::<8>()?).ok())
     }
 
-    /// A length, or another unsigned number.
+    /// A length, or another unsigned number. The first byte selects 6, 14, 32 or 64 bits.
     pub(crate) fn length(&mut self) -> Result<u64, RdbError> {
         Ok(match self.byte()? {
             first @ 0..0x40 => first.into(),
@@ -74,6 +75,8 @@ impl<'a> RdbCursor<'a> {
         (0..count).try_for_each(|_| self.length().map(drop))
     }
 
+    /// Reads what precedes the bytes of a string. A first byte from 0xc0 on is not a length: it
+    /// marks an integer of 1, 2 or 4 bytes, or a string that is compressed with LZF.
     pub(crate) fn string_start(&mut self) -> Result<StringStart, RdbError> {
         if self.rest.first().is_none_or(|first| *first < 0xc0) {
             return self.length().map(StringStart::Plain);
@@ -124,6 +127,7 @@ impl<'a> RdbCursor<'a> {
     /// Skips one value of a module. Returns whether that was the tag for their end.
     pub(crate) fn skip_tagged_value(&mut self) -> Result<bool, RdbError> {
         match self.length()? {
+            // The tags: 0 end, 1 and 2 integers, 3 float, 4 double, 5 string.
             0 => return Ok(true),
             1 | 2 => drop(self.length()?),
             3 => drop(self.bytes(4)?),
@@ -165,7 +169,7 @@ fn checked_len(len: u64) -> Result<usize, RdbError> {
     usize::try_from(len).ok().filter(|len| *len <= ELEMENT_BYTES_MAX).ok_or(RdbError::TooLarge)
 }
 
-/// Appends a length.
+/// Appends a length, with 6 or 64 bits. Readers accept a longer form than necessary.
 pub(crate) fn write_length(out: &mut Vec<u8>, length: u64) {
     match u8::try_from(length) {
         Ok(short @ 0..0x40) => out.push(short),

@@ -11,8 +11,8 @@ pub(crate) static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CR
 
 static FILE_CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_XZ);
 
-/// The checksum of a whole file: CRC-64/XZ. The checksum of Redis would be 0 for every snapshot, because a
-/// snapshot ends with it.
+/// The checksum of a whole file: CRC-64/XZ. The CRC of Redis cannot be used: a snapshot ends with
+/// that CRC of its content, and the same CRC over both is always 0.
 #[derive(Clone)]
 pub struct Checksum(Digest<'static, u64, Table<16>>);
 
@@ -140,6 +140,7 @@ impl RdbFormat {
 
     /// The number and the revision of this format's newest encoding of streams, up to a revision.
     pub(crate) fn stream_type(self, revision_max: u8) -> Option<(u8, u8)> {
+        // The type numbers of streams, the newest revision first.
         [27, 26, 21, 19, 15].into_iter().find_map(|number| match self.encoding(number) {
             Ok(Encoding::Stream(revision)) if revision <= revision_max => Some((number, revision)),
             _ => None,

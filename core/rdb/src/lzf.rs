@@ -24,6 +24,7 @@ pub(crate) fn expand<'w>(
     window.drain(..window.len().saturating_sub(WINDOW_BYTES));
     let start = window.len();
     while window.len() - start < wanted {
+        // Reads from a copy, so that an incomplete instruction stays in the input.
         let mut at = *input;
         match execute(&mut at, window) {
             Ok(()) => *input = at,
@@ -44,7 +45,8 @@ fn execute(input: &mut RdbCursor<'_>, out: &mut Vec<u8>) -> Result<(), RdbError>
     let distance = usize::from(u16::from_be_bytes([first & 0x1f, input.byte()?])) + 1;
     let from = out.len().checked_sub(distance).ok_or(DAMAGED)?;
     let end = out.len() + len;
-    // A reference may include its own result.
+    // A reference may be longer than its distance, and then repeats bytes that it produces itself.
+    // So each round copies only the bytes that exist already.
     while out.len() < end {
         out.extend_from_within(from..out.len().min(from + end - out.len()));
     }

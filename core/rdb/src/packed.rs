@@ -33,6 +33,7 @@ impl<'a> PackedReader<'a> {
             Packing::Listpack => 6,
             Packing::Integers => 8,
         };
+        // Only a set of integers has its width here. The other forms do not use the field.
         let width = u32::from_le_bytes(*bytes.first_chunk().ok_or(DAMAGED)?);
         let rest = bytes.get(header..).ok_or(DAMAGED)?;
         Ok(Self { packing, cursor: RdbCursor { rest }, width })
@@ -74,7 +75,7 @@ impl<'a> PackedReader<'a> {
 }
 
 fn ziplist_element<'a>(cursor: &mut RdbCursor<'a>) -> Result<RdbString<'a>, RdbError> {
-    // The length of the previous element.
+    // Skips the length of the previous element: one byte, or 0xfe and four more bytes.
     if cursor.byte()? == 0xfe {
         cursor.bytes(4)?;
     }
@@ -88,6 +89,7 @@ fn ziplist_element<'a>(cursor: &mut RdbCursor<'a>) -> Result<RdbString<'a>, RdbE
         0xe0 => cursor.signed::<8>()?,
         0xf0 => cursor.signed::<3>()?,
         0xfe => cursor.signed::<1>()?,
+        // The numbers 0 to 12 are stored in the tag itself.
         small @ 0xf1..=0xfd => (small - 0xf1).into(),
         _ => return Err(RdbError::Invalid("a ziplist has an unknown encoding")),
     }))
@@ -100,6 +102,7 @@ fn listpack_element<'a>(cursor: &mut RdbCursor<'a>) -> Result<RdbString<'a>, Rdb
         first @ 0x80..0xc0 => RdbString::Plain(cursor.bytes((first & 0x3f).into())?),
         first @ 0xc0..0xe0 => {
             let thirteen_bits = i16::from_be_bytes([first, cursor.byte()?]);
+            // The shifts replace the three bits of the tag with the sign.
             RdbString::Number(((thirteen_bits << 3) >> 3).into())
         }
         first @ 0xe0..0xf0 => {

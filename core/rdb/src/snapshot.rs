@@ -18,7 +18,8 @@ use crate::{
     ValuePart, Visitor,
 };
 
-/// An incomplete element above this size is only read again when the input has grown by half.
+/// An incomplete element above this size is only read again when the input has grown by half. Each
+/// attempt starts at its beginning, so one per piece of input could take quadratic time.
 const RETRIED_BYTES_MAX: usize = 1 << 20;
 
 /// A buffer above this size is freed after use.
@@ -122,7 +123,7 @@ impl SnapshotReader {
         match checked {
             Err(RdbError::Incomplete) if !is_last => self.keep_rest(used),
             Err(error) => Err(error),
-            // 0: `rdbchecksum no`.
+            // A server with `rdbchecksum no` writes 0 instead of a checksum.
             Ok(checksum) if checksum == 0 || checksum == self.digest.clone().finalize() => {
                 self.parser.step = SnapshotStep::Over;
                 self.parser.extras.trailer = trailer_of(cursor.rest);
@@ -209,6 +210,7 @@ pub fn type_name(module_type: u64) -> String {
 /// The number by which a module names the type of a payload. `None` if the payload is not a module's value.
 #[must_use]
 pub fn module_type(payload: &[u8]) -> Option<u64> {
+    // 7 is the type number of a module's value.
     RdbCursor { rest: payload.strip_prefix(&[7])? }.length().ok()
 }
 
@@ -256,6 +258,7 @@ impl SnapshotParser {
         cursor: &mut RdbCursor<'_>,
         visitor: &mut impl Visitor,
     ) -> Result<(), RdbError> {
+        // Reads from a copy, so that a step that fails can be repeated when more input has arrived.
         let mut at = *cursor;
         self.step = match self.step {
             SnapshotStep::Header => {
@@ -305,6 +308,7 @@ impl SnapshotParser {
             }
             // The sizes of a slot of Redis Cluster.
             244 => cursor.skip_lengths(3)?,
+            // A function library.
             245 => visitor.library(&cursor.string()?.text()?),
             247 => {
                 cursor.skip_module_data()?;
@@ -324,6 +328,7 @@ impl SnapshotParser {
             }
             // The size of a database.
             251 => cursor.skip_lengths(2)?,
+            // The deadline of the next key. A negative one becomes 0, which is in the past, too.
             252 => self.key.deadline = Some(cursor.time()?.unwrap_or(0)),
             254 => {
                 let database = u32::try_from(cursor.length()?);
@@ -367,6 +372,8 @@ impl SnapshotParser {
             }
             _ => {}
         }
+        // Finds the end of the value with a copy of the cursor. If the value turns out to be too
+        // large for one payload, it is read again from its start, element by element.
         let mut end = *cursor;
         let is_divisible = encoding.indivisible_type().is_none();
         while !reader.is_over() {

@@ -58,6 +58,7 @@ pub(crate) fn read_node(
     let mut fields = Vec::new();
     while !node.is_over() {
         let flags = node.number()?;
+        // The differences to the first id are stored as signed numbers, which wrap around.
         let time = time.wrapping_add_signed(node.number()?);
         let id = StreamId(time, sequence.wrapping_add_signed(node.number()?));
         fields.clear();
@@ -103,6 +104,7 @@ impl StreamState {
         // No nodes, no entries, and the last id 0-0.
         let mut state = Self { from, to, out: vec![0; 4], last_id, history, missing: None };
         if to >= 2 {
+            // The first id and the highest deleted id, both 0-0.
             state.out.extend_from_slice(&[0; 4]);
             write_length(&mut state.out, history.0);
         }
@@ -161,7 +163,8 @@ impl StreamState {
         Ok(())
     }
 
-    /// Reads fields that are the same in all revisions that have them.
+    /// Reads fields that are the same in all revisions that have them. If `is_kept`, their bytes
+    /// are also appended to the converted state.
     fn copy<'a, T>(
         &mut self,
         cursor: &mut RdbCursor<'a>,

@@ -53,6 +53,7 @@ pub fn preamble_len(entries: &[u8]) -> Result<usize, RdbError> {
     let mut cursor = RdbCursor { rest: entries };
     loop {
         match cursor.byte()? {
+            // The opcodes: 245 a function library, 247 data of a module, 250 a property.
             245 => drop(cursor.string()?),
             247 => cursor.skip_module_data()?,
             250 => drop((cursor.string()?, cursor.string()?)),

@@ -153,6 +153,7 @@ impl ValueReader {
     ) -> Result<ValueStep, RdbError> {
         let start = *cursor;
         match (cursor.string_start()?, sink) {
+            // Without a sink, a compressed string is skipped like a plain one of its stored length.
             (StringStart::Plain(len), _)
             | (StringStart::Compressed { stored_len: len, .. }, None) => Ok(ValueStep::Text(len)),
             (StringStart::Compressed { stored_len, len }, Some(sink))
@@ -179,6 +180,7 @@ impl ValueReader {
         stored_left: u64,
         sink: &mut PartSink<'_>,
     ) -> Result<ValueStep, RdbError> {
+        // `{ *cursor }` is a copy: the cursor itself only advances by the bytes that are used.
         let start = RdbCursor { rest: { *cursor }.bytes(stored_left.min(COMPRESSED_PIECE_BYTES))? };
         let mut input = start;
         let offset = self.bytes;
@@ -215,6 +217,7 @@ impl ValueReader {
             Encoding::Hash | Encoding::Stream(_) => second = self.string(cursor)?,
             Encoding::RedisHashWithDeadlines => {
                 second = self.string(cursor)?;
+                // 0 means no deadline. Otherwise it is the distance from the earliest one, plus 1.
                 deadline = prefix.checked_sub(1).map(|later| self.earliest.saturating_add(later));
             }
             Encoding::ValkeyHashWithDeadlines => {
@@ -230,7 +233,7 @@ impl ValueReader {
             Encoding::Quicklist if prefix == PLAIN_NODE => visit(ValuePart::Item(&first)),
             Encoding::Set => visit(ValuePart::Member(&first)),
             Encoding::SortedSet | Encoding::OldSortedSet => {
-                // The shortest text that is parsed to the same number.
+                // `{:?}` gives the shortest text that is parsed to the same number.
                 let exact = score.map(|score| format!("{score:?}"));
                 let score = exact.as_ref().map_or(&*second, String::as_bytes);
                 visit(ValuePart::Scored { member: &first, score });
@@ -257,7 +260,9 @@ impl ValueReader {
         match sink {
             None => drop(StreamState::read(cursor, revision, revision)?),
             Some(sink) => {
-                // A server would derive the history of an old stream from its entries, which it gets later.
+                // Revision 1 has no history, so a server would derive it from the entries. But the
+                // stream is restored empty, and gets its entries later. So at least revision 2 is
+                // written, if the destination has it.
                 let (number, new) = stream_type(sink, revision.max(2))?;
                 let state = StreamState::read(cursor, revision, new)?;
                 let finished = state.finish(sink.destination, number, sink.visit);
@@ -324,6 +329,8 @@ fn unpack(
     Ok(())
 }
 
+/// Reads a score that is stored as text after a length of one byte. The three highest lengths stand
+/// for NaN and the infinities.
 fn text_score<'a>(cursor: &mut RdbCursor<'a>) -> Result<&'a [u8], RdbError> {
     match cursor.byte()? {
         253 => Err(RdbError::Invalid("a score is not a number")),

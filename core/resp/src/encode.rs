@@ -86,6 +86,7 @@ pub fn double(out: &mut Vec<u8>, number: &str) {
 /// Appends the header of a verbatim string. The caller appends `len` bytes and a CRLF next. RESP3
 /// only.
 pub fn verbatim_text_header(out: &mut Vec<u8>, len: usize) {
+    // The length includes the four bytes of `txt:`.
     header(out, b'=', len.saturating_add(4));
     out.extend_from_slice(b"txt:");
 }
@@ -104,7 +105,7 @@ pub fn bulk_header(out: &mut Vec<u8>, len: usize) {
 
 /// Appends a request: an array of bulk strings that starts with the name of the command.
 pub fn request(out: &mut Vec<u8>, args: &[&[u8]]) {
-    // Most headers are shorter.
+    // An estimate: 8 bytes are enough for the header and the CRLF of an argument below 1000 bytes.
     out.reserve(args.iter().map(|arg| arg.len() + 8).sum::<usize>() + 8);
     array_header(out, args.len());
     for arg in args {

@@ -50,7 +50,7 @@ pub(crate) fn header(line: &[u8]) -> Header {
 #[inline(always)]
 pub(crate) fn short_bulk(buf: &[u8]) -> Option<Range<usize>> {
     let digit = |byte: &u8| usize::from(*byte) - usize::from(b'0');
-    // An empty bulk string has this size.
+    // The shortest bulk string, `$0\r\n\r\n`, has 6 bytes, so fewer bytes cannot be complete.
     let (start, len) = match buf.first_chunk::<6>()? {
         [b'$', a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', b'\n', _] => (5, digit(a) * 10 + digit(b)),
         [b'$', a @ b'1'..=b'9', b'\r', b'\n', ..] => (4, digit(a)),
@@ -64,10 +64,12 @@ pub(crate) fn short_bulk(buf: &[u8]) -> Option<Range<usize>> {
     (buf.get(end..end + 2)? == b"\r\n").then_some(start..end)
 }
 
+/// Parses a header that does not have one or two digits. Positive numbers take a fast path.
 fn longer_header(line: &[u8]) -> Header {
     if matches!(line.first(), Some(b'1'..=b'9')) {
         let mut value = 0;
         for (index, byte) in line.iter().take(DIGITS_SAFE + 1).enumerate() {
+            // Bytes below `0` wrap around to large numbers, so one comparison checks for a digit.
             let digit = byte.wrapping_sub(b'0');
             if digit <= 9 && index < DIGITS_SAFE {
                 value = value * 10 + i64::from(digit);

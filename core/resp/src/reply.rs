@@ -165,8 +165,10 @@ impl ReplyFramer {
                 }
                 Item::Attribute { len, count } => {
                     position += len;
+                    // An attribute is not an element, so `+ 1` undoes the decrement above.
                     pending = pending.checked_add(count + 1).ok_or(ReplyError::TooManyElements)?;
                 }
+                // Only a line of text gets here: `header` refuses other lines of this length.
                 Item::Incomplete if rest.len() >= LINE_BYTES_MAX => {
                     position += self.skip_line(rest);
                 }
@@ -176,7 +178,8 @@ impl ReplyFramer {
                 }
             }
         }
-        // If no byte was consumed, the next call starts with the same bytes.
+        // If no byte of a new reply was consumed, the next call starts with the same bytes, so the
+        // framer must stay between replies.
         self.pending = if position == 0 && self.is_between_replies() { 0 } else { pending };
         if pending == 0 && self.body == 0 {
             return Ok(ReplyScan::Complete { len: position });
@@ -196,7 +199,8 @@ impl ReplyFramer {
     /// Skips the part of the current bulk string that is in `buf`, and returns its length.
     fn skip_body(&mut self, buf: &[u8]) -> Result<usize, ReplyError> {
         let taken = self.body.min(buf.len());
-        // An earlier call may have consumed the CR.
+        // The part of the final CRLF that is still expected: only the LF if an earlier call has
+        // consumed the CR.
         let line_end = b"\r\n".get(2usize.saturating_sub(self.body)..).unwrap_or_default();
         let content = self.body - line_end.len();
         let seen = buf.get(content..taken).unwrap_or_default();

@@ -29,10 +29,10 @@ use crate::number::Header;
 
 /// Minimum number of arguments for storing the state of an incomplete request. Parsing fewer
 /// arguments again takes about a microsecond.
-const RETAINED_ARGS_MAX: usize = 256;
+const RETAINED_ARGS_MIN: usize = 256;
 
 /// Minimum size of an incomplete inline request for storing the position.
-const RETAINED_INLINE_BYTES_MAX: usize = 4096;
+const RETAINED_INLINE_BYTES_MIN: usize = 4096;
 
 /// Limits for one request. A client that exceeds them is disconnected.
 #[derive(Clone, Copy, Debug)]
@@ -117,11 +117,14 @@ impl Beginning {
         // The positions are those in `*2\r\n$3\r\nGET\r\n`.
         let [_, args, _, _, _, name @ ..] = *buf.first_chunk::<13>()?;
         let word = u64::from_le_bytes(name) ^ (u64::from(args) << 8);
+        // Fibonacci hashing: after a multiplication by 2^64 divided by the golden ratio, the
+        // highest byte depends on all bytes of the word.
         let [hash, ..] = word.wrapping_mul(0x9E37_79B9_7F4A_7C15).to_be_bytes();
         Some(hash)
     }
 
-    /// The first, the middle and the last eight bytes. They overlap.
+    /// The first, the middle and the last eight bytes. They may overlap, and together they cover up
+    /// to 24 bytes, so three comparisons of words compare all bytes.
     #[inline(always)]
     fn words(bytes: &[u8]) -> Option<[u64; 3]> {
         let word = |start: usize| Some(u64::from_ne_bytes(*bytes.get(start..)?.first_chunk()?));
@@ -274,7 +277,7 @@ impl RequestFramer {
                     remaining -= 1;
                 }
                 Argument::Incomplete { missing } => {
-                    if args.len() >= RETAINED_ARGS_MAX {
+                    if args.len() >= RETAINED_ARGS_MIN {
                         let spans = std::mem::take(args);
                         self.progress = Some(Box::new(Progress { position, remaining, spans }));
                     }
@@ -302,7 +305,7 @@ impl RequestFramer {
             if window.len() == self.limits.inline_bytes_max {
                 return Err(ProtocolError::InlineTooLong);
             }
-            if window.len() >= RETAINED_INLINE_BYTES_MAX {
+            if window.len() >= RETAINED_INLINE_BYTES_MIN {
                 let progress = Progress { position: window.len(), ..Progress::default() };
                 self.progress = Some(Box::new(progress));
             }

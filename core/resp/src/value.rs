@@ -185,6 +185,8 @@ impl<'a> Reader<'a> {
             b'>' => Ok(Value::Push(self.items_of(kind, depth)?)),
             b'%' => self.map(depth),
             b'|' => {
+                // An attribute has the form of a map. It is dropped, and the value after it is
+                // returned.
                 self.map(depth)?;
                 // Counts as nesting, because many attributes in a row also recurse.
                 self.value(depth + 1)

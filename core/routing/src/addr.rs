@@ -39,12 +39,14 @@ pub fn quotable(text: &str) -> Cow<'_, str> {
     const BYTES_MAX: usize = 300;
     /// The maximum length of a mistyped port, including its separator.
     const PORT_BYTES_MAX: usize = 7;
+    // In a URL, the user and the password come before an `@`.
     if text.contains('@') || text.len() > BYTES_MAX {
         return "***".into();
     }
     let after_word = text.trim_start_matches(|c: char| c.is_ascii_alphabetic());
     let place = after_word.strip_prefix("://").unwrap_or(text);
     let rest = place.trim_start_matches(|c: char| c.is_alphanumeric() || "._-+/[*".contains(c));
+    // The pieces of an IP address or a port: up to five hex digits.
     let is_number =
         |part: &str| part.len() <= 5 && part.bytes().all(|byte| byte.is_ascii_hexdigit());
     let is_port = rest.len() <= PORT_BYTES_MAX && !rest.contains('=');

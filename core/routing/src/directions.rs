@@ -74,6 +74,7 @@ impl FromIterator<Direction> for Directions {
     }
 }
 
+/// The directions from the first step to `last`, found by following the indexes backwards.
 fn path(steps: &[(&Direction, Option<usize>)], last: usize) -> Vec<Direction> {
     let before = |place: &usize| steps.get(*place).and_then(|(_, before)| *before);
     let places = std::iter::successors(Some(last), before);

@@ -119,7 +119,8 @@ pub struct AwaitedGroup {
     /// versions or modules.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub refusals: BTreeMap<String, u64>,
-    /// The group's other servers. They only join the in-sync set if a proxy reaches them.
+    /// The group's servers that are not awaited. They only join the in-sync set if a proxy reaches
+    /// them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<String>,
 }

@@ -104,7 +104,7 @@ pub(crate) fn contains(key: &[u8], byte: u8) -> bool {
     let at = |start| equal_bytes(key, start, byte);
     match key.len() {
         0..8 => key.contains(&byte),
-        // The words overlap.
+        // Words of eight bytes from both ends. They may overlap, and together cover the key.
         len @ 8..=16 => at(0) | at(len - 8) != 0,
         len @ 17..=32 => at(0) | at(8) | at(len - 16) | at(len - 8) != 0,
         _ => memchr(byte, key).is_some(),
@@ -117,7 +117,8 @@ fn equal_bytes(key: &[u8], start: usize, byte: u8) -> u64 {
     const ONES: u64 = u64::from_ne_bytes([1; 8]);
     let bytes = key.get(start..).and_then(<[u8]>::first_chunk).copied().unwrap_or_default();
     let word = u64::from_ne_bytes(bytes) ^ (ONES * u64::from(byte));
-    // The subtraction sets the highest bit of a byte that is zero.
+    // After the XOR, a byte that equals `byte` is zero. Subtracting 1 turns it into 0xff, which
+    // sets its highest bit. `!word` removes the highest bits that were set before.
     word.wrapping_sub(ONES) & !word & (ONES << 7)
 }
 

@@ -116,7 +116,9 @@ impl LockChange {
     pub fn plan(&self, table: &SlotTable) -> Result<LockPlan, Refused> {
         let known = table.locks().iter().find(|lock| lock.id == self.id);
         let was = known.map_or(LockState::Unknown, |lock| lock.state);
-        if was == LockState::Unknown && !(self.order == LockOrder::Expire && self.is_new(table)) {
+        if was == LockState::Unknown
+            && !(self.order == LockOrder::Expire && self.has_never_had_lock(table))
+        {
             match self.place(table) {
                 Place::Source => {}
                 // The record was removed after the slots had migrated, so the outcome is known.
@@ -168,14 +170,16 @@ impl LockChange {
         Ok(LockPlan { state, changes, locks: Some(table.locks_with(lock)) })
     }
 
-    /// Whether this proxy has certainly never had the lock: the record of the newest migration remains.
-    /// The slot table may be out of date then, so the location of the slots shows nothing.
-    fn is_new(&self, table: &SlotTable) -> bool {
+    /// Whether this proxy has certainly never had the lock. The record of its newest migration is
+    /// always kept, so it has not migrated by a lock with a higher sequence number. Its slot table
+    /// may be out of date then, so the location of the slots does not show the outcome.
+    fn has_never_had_lock(&self, table: &SlotTable) -> bool {
         let seen = table.sequence();
         seen > 0 && self.sequence > seen
     }
 
-    /// Returns the location of the slots, ignoring locks.
+    /// Returns the location of the slots. A slot in an open lock already has the target in the
+    /// table, but may still be reverted, so its assignment from before the lock counts.
     fn place(&self, table: &SlotTable) -> Place {
         let now = |slot: SlotId| {
             let mut open = table.locks().iter().filter(|lock| lock.is_open());
@@ -201,6 +205,7 @@ impl LockChange {
 
     fn assignments_now(&self, table: &SlotTable) -> Assignments {
         let mut slots: Vec<SlotId> = self.slots().collect();
+        // `SlotLock::assignment_before` uses a binary search.
         slots.sort_unstable();
         slots.dedup();
         slots.into_iter().map(|slot| (slot, table.assignment(slot).clone())).collect()
@@ -245,6 +250,7 @@ impl SlotTable {
         self.newest_migration().map_or(0, |lock| lock.sequence)
     }
 
+    /// Returns the records with `lock` added or replaced. Its slots leave the final records.
     fn locks_with(&self, lock: SlotLock) -> Vec<SlotLock> {
         let slots: Vec<SlotId> = lock.before.iter().map(|(slot, _)| *slot).collect();
         let mut locks = self.locks_without(&slots);

@@ -85,6 +85,7 @@ impl Ruled {
     ) -> SlotId {
         let [slot, next] =
             [&self.current, next].map(|matcher| matcher.slot_of(key_space, database, key));
+        // A key that stays on its server need not move, even if its slot changes.
         if servers.get(slot.index()) == servers.get(next.index()) { slot } else { SlotId::UNPLACED }
     }
 }
@@ -178,7 +179,8 @@ impl<'p> KeySlots<'p> {
         }
     }
 
-    /// The slot of a script without keys: the slot that a rule gives to its whole database, or else 0.
+    /// The slot of a script without keys: that of the empty key. This is the slot that a rule gives
+    /// to its whole database, or else 0, the hash of no bytes.
     #[must_use]
     #[cold]
     pub fn slot_without_key(self) -> SlotId {

@@ -93,7 +93,8 @@ impl LockState {
             (_, LockOrder::Advance) => Self::Migrating,
             (_, LockOrder::Revert) => Self::Reverted,
             (Self::Unknown, LockOrder::Lock) => Self::Locked,
-            // INVARIANT K-4: a `Lock` that is still in flight will be refused when it arrives.
+            // INVARIANT K-4: the owner's `Lock` may still be in flight. `Reverted` is final, so
+            // that request is refused when it arrives.
             (Self::Unknown, LockOrder::Expire) => Self::Reverted,
             (Self::Locked, LockOrder::Unlock) => Self::Migrating,
             (Self::Locked, LockOrder::Expire) => Self::Expired,
@@ -177,8 +178,9 @@ pub fn outcome(answers: &[ExpireResponse]) -> Option<LockOrder> {
     let is_expired = |answer: &ExpireResponse| {
         matches!(answer, ExpireResponse::State(LockState::Expired) | ExpireResponse::Gone)
     };
-    // INVARIANT K-5. The response of participant 0 is not required because of K-3, but at least one
-    // other is.
+    // INVARIANT K-5. The response of participant 0 is not required: by K-3 it only migrates after
+    // another one has. But at least one participant must have answered `Expired`, because `Gone`
+    // alone says nothing about the lock.
     if has(LockState::Migrating) {
         Some(LockOrder::Advance)
     } else if has(LockState::Reverted)

@@ -337,9 +337,9 @@ impl BatchMove {
     fn cancel(&mut self) {
         // While proxies unlock the slots, some may still be locked, and a new lock requires that
         // all are unlocked. The driver cancels again later.
-        let must_end =
+        let must_finish_phase =
             matches!(self.phase, MovePhase::Migrating | MovePhase::Finishing | MovePhase::Cleaning);
-        if self.is_cancelled || self.phase.is_final() || must_end {
+        if self.is_cancelled || self.phase.is_final() || must_finish_phase {
             return;
         }
         self.is_cancelled = true;

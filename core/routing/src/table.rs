@@ -73,7 +73,8 @@ impl SlotAssignment {
     }
 }
 
-/// The assignment of the slots of another key space.
+/// The offline assignment for a slot that the table does not have: one of a larger key space, or
+/// [`SlotId::UNPLACED`].
 static NO_ASSIGNMENT: SlotAssignment = SlotAssignment {
     primary: None,
     group: 0,
@@ -102,7 +103,7 @@ impl SlotTable {
         Self::offline_in(KeySpace::Codis)
     }
 
-    /// A table in which every slot is offline, at epoch 0.
+    /// Creates a table of this key space at epoch 0 in which all slots are offline.
     #[must_use]
     pub fn offline_in(key_space: KeySpace) -> Self {
         let entries = vec![SlotAssignment::default(); usize::from(key_space.slot_count())];
@@ -172,6 +173,7 @@ impl SlotTable {
     #[must_use]
     pub fn placement(&self) -> Placement {
         Placement::pending(self.key_space, &self.rules, || {
+            // Each server gets the index of its first slot as its number.
             let first_with = |slot: &SlotAssignment| {
                 self.entries.iter().position(|other| other.primary == slot.primary)
             };

@@ -77,6 +77,7 @@ impl OtherCommands {
             b"" | b"info" => Some("INFO"),
             _ => None,
         };
+        // Only INFO and DOCS take names of commands. Skipping all arguments gives an empty list.
         let named = if part.is_some() { args.skip(2) } else { args.skip(args.len()) };
         let others = named.iter().filter(|name| is_other(table, name)).map(OtherCommand::new);
         let found: BTreeMap<_, _> = others.collect();
@@ -119,6 +120,8 @@ impl OtherCommands {
             Step::List(_) => {
                 let names = reply.as_ref().and_then(Value::as_array).unwrap_or_default();
                 let is_listed = |name: &&[u8]| {
+                    // A description of a command includes its subcommands, so these are not asked
+                    // for.
                     is_other(table, name) && (self.part.is_none() || !name.contains(&b'|'))
                 };
                 let names = names.iter().filter_map(Value::as_bytes).filter(is_listed);
@@ -138,6 +141,7 @@ impl OtherCommands {
     fn describe(&mut self, reply: Option<Value>) {
         let pairs: Vec<(Value, Value)> = match reply {
             Some(Value::Map(pairs)) => pairs,
+            // INFO answers in the order of the request. DOCS answers with names and values.
             Some(Value::Array(items)) if self.part == Some("INFO") => {
                 for (other, description) in self.found.values_mut().zip(items) {
                     other.description = description;

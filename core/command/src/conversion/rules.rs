@@ -89,7 +89,8 @@ const RULES: &[(&str, Condition, ReplyShape)] = &[
 ];
 
 impl CommandTable {
-    /// The shape in RESP3 of the reply to a request.
+    /// The shape in RESP3 of the reply to a request. The first rule that applies wins, so the rows
+    /// of a command have the more specific conditions first.
     #[must_use]
     pub fn reply_shape(&self, args: &Args<'_>) -> &'static ReplyShape {
         let Ok(command) = self.resolve(args) else {

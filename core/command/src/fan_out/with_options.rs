@@ -42,6 +42,7 @@ pub(super) fn parse(
     kind: FanOutKind,
     args: &Args<'_>,
 ) -> Option<FanOutRequest> {
+    // The index of the first key, the distance between keys, and the index of the first option.
     let (first, step, end) = match kind {
         FanOutKind::Msetex => {
             let end = strict_count(args.get(1)?)?.checked_mul(2)?.checked_add(2)?;

@@ -52,6 +52,7 @@ pub fn module_keys(args: &Args<'_>) -> Option<Vec<usize>> {
     let name = String::from_utf8(args.get(0)?.to_ascii_lowercase()).ok()?;
     match Correction::of(&name)? {
         Correction::Keys(first, last, step) => {
+            // A negative `last` stands for the end of the request.
             let end = usize::try_from(last).map_or(args.len(), |last| args.len().min(last + 1));
             Some((usize::try_from(first).ok()?..end).step_by(step.try_into().ok()?).collect())
         }

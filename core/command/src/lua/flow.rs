@@ -46,6 +46,7 @@ pub(super) struct Flow<'a> {
 impl<'a> Flow<'a> {
     /// Adds all keys of a script to `uses`. `work` is about the number of origins that may be examined.
     pub(super) fn run(script: &'a Script<'a>, uses: KeyUses<'a>, work: usize) -> KeyUses<'a> {
+        // The extra table is `KEYS`, whose elements `read_table` supplies. `ARGV` follows it.
         let mut tables = vec![BTreeMap::new(); script.table_count + 1];
         tables.push(BTreeMap::from([(Field::Unknown, Origin::Argument.into())]));
         let mut flow = Self {
@@ -91,6 +92,8 @@ impl<'a> Flow<'a> {
                 }
             }
             Statement::Loop { variables, iterator } => {
+                // Lua's generic `for` gets a function, a state and a control value. It calls the
+                // function with the other two, and the first result is the next control value.
                 let start = self.evaluate_list(iterator);
                 let mut control = start.get(2);
                 if let Some(first) = variables.first() {
@@ -170,7 +173,8 @@ impl<'a> Flow<'a> {
         let value = match expression {
             Expression::Constant => Value::default(),
             Expression::Number(_) => Origin::Computed.into(),
-            // Scripts give a variable the empty text until they know its value. That shows no key.
+            // Scripts often initialize a variable with the empty text. As a literal, it would be
+            // reported as the name of a key.
             Expression::Text(text) if text.is_empty() => Origin::Computed.into(),
             Expression::Text(text) => Origin::literal(text).into(),
             Expression::Local(variable) | Expression::OtherArguments(variable) => {

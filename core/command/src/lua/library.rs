@@ -159,7 +159,8 @@ pub(super) fn call(flow: &mut Flow<'_>, function: Builtin, arguments: &Values) -
 /// `pcall` returns whether a function has succeeded, and then its results or an error.
 fn protected_call(flow: &mut Flow<'_>, arguments: &Values) -> Values {
     let function = arguments.get(0);
-    // If it could call itself, the analysis might not end.
+    // `pcall(pcall, ...)` would make this function recurse, possibly without end, so it counts as a
+    // call of unknown code.
     if function.origins().any(|origin| *origin == Origin::Builtin(Builtin::ProtectedCall)) {
         return flow.call_unknown(arguments);
     }
@@ -225,6 +226,7 @@ fn parts_of(mut pattern: &[u8], arguments: &Values) -> Vec<Value> {
         let (text, conversion) = pattern.split_at(percent);
         parts.push(Origin::literal(text).into());
         let is_end = |byte: &u8| byte.is_ascii_alphabetic() || *byte == b'%';
+        // The `%`, any flags and digits, and the letter that ends the conversion.
         let len = 2 + conversion.iter().skip(1).take_while(|byte| !is_end(byte)).count();
         let (conversion, later) = conversion.split_at(len.min(conversion.len()));
         argument += usize::from(conversion != b"%%");

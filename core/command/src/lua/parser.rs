@@ -238,12 +238,13 @@ impl<'t, 's> Parser<'t, 's> {
 
     fn local(&mut self, line: usize) -> Option<()> {
         let statement = if self.take("function") {
-            // The function can call itself.
+            // The name is declared before the body is read, because the function can call itself.
             let name = self.name()?;
             let targets = vec![Expression::Local(self.declare(name))];
             Statement::Assignment { targets, values: vec![self.function_body(false)?] }
         } else {
-            // The values do not see the new variables yet.
+            // The names are declared after the values are read: in `local x = x`, the value is the
+            // outer `x`.
             let names = self.separated(&[","], Self::name)?;
             let values = if self.take("=") { self.expressions()? } else { Vec::new() };
             let targets = names.into_iter().map(|name| Expression::Local(self.declare(name)));
@@ -290,7 +291,8 @@ impl<'t, 's> Parser<'t, 's> {
         self.expect("(")?;
         while !self.take(")") {
             if self.take("...") {
-                // Lua 5.1 also puts these arguments into a table of this name.
+                // Lua 5.1 also puts these arguments into a table named `arg`. Without a variable,
+                // the name counts as the global `arg`, whose use the analysis reports.
                 self.names.push((b"arg", None));
             } else {
                 let name = self.name()?;

@@ -17,10 +17,12 @@ const WITHOUT_KEYS: [&str; 4] = ["time", "publish", "ping", "echo"];
 /// Commands that can reach another database.
 pub(super) const ACROSS_DATABASES: [&str; 4] = ["select", "move", "swapdb", "copy"];
 
-/// The keys of a command repeat after at most this many arguments.
+/// The greatest distance between two keys of a command. If a call has an unknown number of
+/// arguments, checking this many beyond the known ones finds a position of a key.
 const KEY_DISTANCE_MAX: usize = 3;
 
-/// Why the keys of a script cannot be told from its text. The first one is named.
+/// Why the keys of a script cannot be told from its text. Of several doubts, the summary names the
+/// one that comes first in this list.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Doubt {
     OtherDatabase(String),
@@ -171,7 +173,8 @@ impl<'a> KeyUses<'a> {
 
     /// The result of the analysis.
     pub(super) fn into_analysis(self) -> ScriptAnalysis {
-        // If there are too many texts, keep those that can contradict a hash tag.
+        // `AfterFirstKey` is sorted last, so it is dropped first if there are too many texts. Only
+        // the others can contradict a hash tag.
         let mut texts: Vec<KeyText> = Vec::new();
         for text in self.undeclared.keys().filter_map(key_text) {
             if !texts.contains(&text) {
@@ -179,14 +182,14 @@ impl<'a> KeyUses<'a> {
             }
         }
         texts.sort_by_key(|text| *text == KeyText::AfterFirstKey);
-        let is_open = texts.len() > TEXTS_MAX
+        let may_use_any_key = texts.len() > TEXTS_MAX
             || !self.doubts.is_empty()
             || self.undeclared.keys().any(may_be_any_key);
         texts.truncate(TEXTS_MAX);
 
         let reach = if self.doubts.keys().any(|doubt| matches!(doubt, Doubt::OtherDatabase(_))) {
             ScriptReach::Server(texts)
-        } else if is_open {
+        } else if may_use_any_key {
             ScriptReach::Database(texts)
         } else if self.undeclared.is_empty() {
             ScriptReach::Declared

@@ -141,7 +141,8 @@ impl Value {
 
     /// Adds an origin. Returns whether it is new.
     pub(super) fn insert(&mut self, origin: Origin) -> bool {
-        // The origins with a text follow each other in the order of the variants.
+        // The three variants with a text are declared from `Literal` to just before `OwnHashTag`,
+        // so this range of the set contains exactly them.
         let is_full =
             || self.0.range(Origin::Literal(Vec::new())..Origin::OwnHashTag).count() >= TEXTS_MAX;
         if origin.text().is_some() && !self.0.contains(&origin) && is_full() {

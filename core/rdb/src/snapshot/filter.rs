@@ -134,7 +134,8 @@ impl SnapshotFilter {
         out.extend_from_slice(bytes);
     }
 
-    /// Replaces the removed bytes: all of them, or so many that the rest can still be replaced.
+    /// Writes padding for the removed bytes. Without `is_all`, only paddings of the usual length
+    /// are written, and enough bytes stay owed for the shortest padding.
     fn pad(&mut self, out: &mut Vec<u8>, is_all: bool) {
         loop {
             let len = match self.owed {
@@ -142,8 +143,13 @@ impl SnapshotFilter {
                 owed @ 1.. if is_all => owed,
                 _ => return,
             };
+            debug_assert!(
+                len >= SHORTEST_PADDING.len(),
+                "a removed key has at least a type, a name and a value of one byte each"
+            );
             let end = out.len() + len;
             match len.checked_sub(SHORTEST_PADDING.len() + 1).map(usize::to_le_bytes) {
+                // The opcode of a property, an empty name, and the length of the value in 14 bits.
                 Some([low, high, ..]) => out.extend([250, 0, 0x40 | high, low]),
                 None => out.extend(SHORTEST_PADDING),
             }

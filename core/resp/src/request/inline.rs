@@ -53,7 +53,7 @@ fn double_quoted<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Result<&'a [u8],
     loop {
         rest = match rest {
             [] => return Err(ProtocolError::UnbalancedQuotes),
-            [b'"', after @ ..] => return closed(after),
+            [b'"', after @ ..] => return check_after_quote(after),
             [b'\\', b'x', high, low, after @ ..]
                 if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
             {
@@ -76,7 +76,7 @@ fn single_quoted<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Result<&'a [u8],
     loop {
         rest = match rest {
             [] => return Err(ProtocolError::UnbalancedQuotes),
-            [b'\'', after @ ..] => return closed(after),
+            [b'\'', after @ ..] => return check_after_quote(after),
             [b'\\', b'\'', after @ ..] => {
                 text.push(b'\'');
                 after
@@ -90,7 +90,7 @@ fn single_quoted<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Result<&'a [u8],
 }
 
 /// Checks that white space or the end follows a closing quote.
-fn closed(after: &[u8]) -> Result<&[u8], ProtocolError> {
+fn check_after_quote(after: &[u8]) -> Result<&[u8], ProtocolError> {
     match after.first() {
         Some(byte) if !is_blank(*byte) => Err(ProtocolError::UnbalancedQuotes),
         _ => Ok(after),
@@ -117,6 +117,7 @@ fn unescape(byte: u8) -> u8 {
 fn hex_digit(byte: u8) -> u8 {
     match byte {
         b'0'..=b'9' => byte - b'0',
+        // `| 0x20` turns a letter into lower case. The caller has checked that it is a hex digit.
         _ => (byte | 0x20).wrapping_sub(b'a').wrapping_add(10),
     }
 }

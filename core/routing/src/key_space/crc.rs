@@ -40,6 +40,7 @@ fn long_crc32(bytes: &[u8]) -> u32 {
 /// CRC-16 (XMODEM).
 #[inline]
 pub(super) fn crc16(bytes: &[u8]) -> u16 {
+    // The state has its two bytes swapped, as the module's comment explains. This undoes that.
     let [high, low, ..] = update(&CRC16_TABLES, 0, bytes).to_le_bytes();
     u16::from_be_bytes([high, low])
 }
@@ -79,6 +80,7 @@ const fn of_byte(width: Width, byte: u16) -> u32 {
     let mut crc32 = byte as u32;
     let mut bit = 0;
     while bit < 8 {
+        // Shifts by one bit, and applies the polynomial if the bit that falls out is 1.
         crc16 = (crc16 << 1) ^ (0x1021 * (crc16 >> 15));
         crc32 = (crc32 >> 1) ^ (0xedb8_8320 * (crc32 & 1));
         bit += 1;

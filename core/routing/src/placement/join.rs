@@ -75,6 +75,7 @@ impl PlacementRule {
         if before_part.is_empty() {
             return Some(part.into());
         }
+        // If the bytes already begin with the result, it is borrowed, which saves an allocation.
         let is_result = |start: &&[u8]| start.starts_with(before_part) && start.ends_with(part);
         let start = bytes.get(..before_part.len() + part.len()).filter(is_result);
         Some(start.map_or_else(|| [before_part, part].concat().into(), Cow::Borrowed))

@@ -12,7 +12,8 @@ use super::matcher::hashed_without_rules;
 use super::shape::{KEY_BYTES_MAX, KeyShape, Separators, common_len, halves, is_separator};
 use super::{Placement, PlacementRule};
 
-/// Words that no application and no rule uses.
+/// Words that no application and no rule uses. They fill the varying parts of sample keys, so that
+/// a sample cannot match a rule by chance.
 pub(super) const NEW_WORDS: [&[u8]; 2] = [b"Q7xZ3", b"J9wV5"];
 
 /// How keys are used together.
@@ -69,6 +70,7 @@ impl<'k> KeyPair<'k> {
     #[inline]
     pub fn is_together(&self) -> bool {
         let [first, second] = self.keys.map(hashed_without_rules);
+        // A pattern without a hash tag stands for keys that each hash their whole name.
         first == second && !(self.is_pattern && second.len() == self.keys[1].len())
     }
 }
@@ -166,6 +168,7 @@ impl KeyLink {
         self.shapes[0].database
     }
 
+    /// Whether this link stands for a single pair, because neither key has a varying part.
     pub(super) fn is_exact(&self) -> bool {
         self.shapes.iter().all(|shape| shape.middle.is_none())
     }
@@ -188,6 +191,7 @@ impl KeyLink {
         self.kind == pair.kind
             && [self.shapes[0].database, self.shapes[1].database] == pair.databases
             && Bond::of(&self.shapes, pair.keys, true)
+                // The pair has at least all that the link's pairs have in common.
                 .is_some_and(|bond| bond.and(self.bond) == self.bond)
             && (!self.bond.has_hash_tag || pair.is_together())
     }
@@ -302,6 +306,8 @@ impl KeyLink {
         if self.is_exact() {
             return None;
         }
+        // Each spread prefix is turned into a rule, so that `pairs` also tries keys that begin with
+        // it.
         let spread = Vec::from_iter(
             placement
                 .rules()

@@ -33,7 +33,7 @@ pub struct KeyLinks {
     varying: Vec<KeyLink>,
     /// Where the next search in `varying` begins. Applications repeat their pairs in the same order.
     next: usize,
-    is_full: bool,
+    has_stopped_compacting: bool,
     /// The uses that no link covers.
     pub dropped: u64,
 }
@@ -49,7 +49,7 @@ impl KeyLinks {
     /// Adds a link of another record.
     pub fn add(&mut self, link: KeyLink) {
         self.insert(link);
-        if !self.is_full && self.len() >= LINKS_MAX {
+        if !self.has_stopped_compacting && self.len() >= LINKS_MAX {
             self.compact();
         }
     }
@@ -128,14 +128,16 @@ impl KeyLinks {
             for link in &mut links {
                 widen(link, link.shapes.each_ref().map(|shape| ends.get(shape).copied()));
             }
+            // Varying links are inserted first, so that they absorb the exact ones that they cover.
             links.sort_by_key(KeyLink::is_exact);
             links.into_iter().for_each(|link| self.insert(link));
             if self.len() <= LINKS_MAX / 2 || ends.is_empty() {
                 break;
             }
         }
-        // Stop compacting if little space was freed. Otherwise every few requests would cause a compaction.
-        self.is_full = self.len() > LINKS_MAX * 3 / 4;
+        // If little space was freed, the record would be full again after a few requests, and each
+        // time cause another compaction. So there are no more.
+        self.has_stopped_compacting = self.len() > LINKS_MAX * 3 / 4;
     }
 }
 

@@ -107,6 +107,7 @@ impl Matcher {
             {
                 return Some((&entry.rule, tag));
             }
+            // Clears the lowest bit, which is that of the rule just tried.
             bits &= bits - 1;
         }
         None
@@ -124,10 +125,13 @@ impl Matcher {
         let mut bytes = Cow::Borrowed(hashed_without_rules(found.map_or(key, |(_, tag)| tag)));
         let Some(joins) = &self.joins else { return bytes };
         let mut head = head_of(&bytes);
+        // A bit for each join after the last one tried. A join changes the bytes, so the candidates
+        // are looked up again. Without one, the index is 64, which ends the loop.
         let mut later = u64::MAX;
         while let index = (joins.candidates(head) & later).trailing_zeros()
             && let Some(Entry { rule, head: wanted, mask, .. }) = joins.entries.get(index as usize)
         {
+            // Two shifts, because one by 64 would overflow.
             later = u64::MAX << index << 1;
             let joined = match &bytes {
                 _ if head & mask != *wanted => None,

@@ -75,7 +75,7 @@ impl KeyUsage {
         let straying = self.straying_scripts();
         let mut for_cluster = Vec::new();
         let mut appending = Vec::new();
-        let mut is_any_open = false;
+        let mut is_any_outside_preset = false;
         for (name, script) in self.doubted_scripts() {
             let lacks_text = script.lacks_text(name);
             for place in script.all_places() {
@@ -96,7 +96,7 @@ impl KeyUsage {
                     Need::Namespaces(_) if script.reach.appends_values() => appending.push(name),
                     Need::Namespaces(_) | Need::Database => {}
                 }
-                is_any_open |= !matches!(need, Need::Preset(_));
+                is_any_outside_preset |= !matches!(need, Need::Preset(_));
                 if matches!(need, Need::Database) || !needs.reasons.contains_key(name) {
                     needs.reasons.insert(name.clone(), script.reason(name, &place, &need));
                 }
@@ -117,7 +117,7 @@ impl KeyUsage {
              server lacks them",
         );
         needs.assume_vouches(self.scripts.keys().filter(|name| self.vouches.has(name)));
-        if is_any_open {
+        if is_any_outside_preset {
             needs.assume_spread(placement);
         }
         needs
@@ -142,12 +142,14 @@ impl KeyUsage {
 }
 
 impl ScriptUse {
-    /// Functions have no text that a proxy could get.
+    /// Whether this is a script whose text no proxy has seen. Functions do not count, because a
+    /// proxy could never get their text.
     fn lacks_text(&self, name: &str) -> bool {
         self.reach == ScriptReach::Unknown && is_digest(name)
     }
 
-    /// Versions before 0.4 record no places, but one key.
+    /// The places of this script. Versions before 0.4 record only one key, which then becomes the
+    /// only place.
     fn all_places(&self) -> Vec<ScriptPlace> {
         if !self.places.is_empty() {
             return self.places.clone();
@@ -164,7 +166,8 @@ impl ScriptUse {
             let need = script.need_at(place, presets, placement);
             !script.links_of("", place, need).iter().any(|link| link.is_apart(placement))
         };
-        // One script does not show whether the advice would recognize its framework.
+        // Whether a framework is recognized depends on all records, which are not known here. So
+        // the need counts as met if it is met with all presets or with none.
         !self.findings.builds_keys || is_met(&PRESETS.each_ref()) || is_met(&[])
     }
 

@@ -114,6 +114,7 @@ impl Preset {
         parsed(self.script_keys).any(|pattern| pattern.matches(0, key))
     }
 
+    /// The patterns of keys that only this framework uses, by which it is recognized.
     pub(super) fn signs(&self) -> Vec<PlacementRule> {
         parsed(self.signs).collect()
     }

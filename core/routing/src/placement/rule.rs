@@ -150,17 +150,18 @@ impl PlacementRule {
     /// Whether all keys with this beginning match, and have the same tag unless it is their own.
     pub(super) fn is_decided_by(&self, database: u32, beginning: &[u8]) -> bool {
         let last = self.literals.len() - 1;
-        let is_open = last > 0 && self.literals.last().is_some_and(Vec::is_empty);
-        is_open
+        let ends_with_star = last > 0 && self.literals.last().is_some_and(Vec::is_empty);
+        ends_with_star
             && !matches!(self.tag, Tag::Part(_, to) if to.0 == last)
             && self.matches(database, beginning)
     }
 
+    /// Whether the matching keys are hashed as without rules, as with `!PATTERN`.
     pub(super) fn is_exception(&self) -> bool {
         self.tag == Tag::Own
     }
 
-    /// 2 if all keys match, 1 if all keys of a database do, else 0.
+    /// How wide the rule is: 2 if all keys match, 1 if all keys of one database do, else 0.
     pub(super) fn width(&self) -> u8 {
         let matches_all = self.literals.len() > 1 && self.literals.iter().all(Vec::is_empty);
         if matches_all { 1 + u8::from(self.database.is_none()) } else { 0 }
@@ -211,7 +212,10 @@ impl PlacementRule {
         self.literals.join(word)
     }
 
-    /// Whether this rule matches all keys of another rule. Only a star matches a byte that its pattern lacks.
+    /// Whether this rule matches all keys of another rule.
+    ///
+    /// It tries one key of `other`, with a byte for each star that none of its own literals has.
+    /// Only its own stars can match that byte, and they would match any other bytes there, too.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         let foreign =

@@ -103,8 +103,9 @@ impl RuleSet {
         Ok(Self::of(rules))
     }
 
-    /// The format of the files and products that store this rule set. Earlier versions would end a change
-    /// without moving its keys back.
+    /// The format of the files and products that store this rule set: 1 without rules, 2 with
+    /// rules, 3 if keys may have moved for pending rules, and [`JOINS_FORMAT`] with joins. Format 3
+    /// keeps out earlier versions, which would end a change without moving its keys back.
     #[must_use]
     pub fn stored_format(&self) -> u64 {
         if self.has_joins() {
@@ -146,6 +147,7 @@ impl RuleEdit {
     pub fn applied_to(&self, rules: &[PlacementRule]) -> Result<Vec<PlacementRule>, RuleError> {
         self.check_count()?;
         let mut new = match &self.replace {
+            // The new rules are accepted, too, so that a replacement can be repeated.
             Some(all) if all.old == rules || all.new == rules => all.new.clone(),
             Some(_) => {
                 return Err(RuleError::new(

@@ -127,7 +127,7 @@ pub struct ScriptUse {
     pub(super) places: Vec<ScriptPlace>,
 }
 
-/// Stands for the calls whose first keys have the same namespace.
+/// A *place* of a script: it stands for the calls whose first keys have the same namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ScriptPlace {
     pub(super) database: u32,
@@ -156,6 +156,7 @@ impl<'k> DeclaredKeys<'k> {
         let tag = hashed_without_rules(first);
         let mut has_tag = tag.len() < first.len();
         let are_together = keys.all(|key| {
+            // A longer key can only hash the same bytes through a hash tag.
             has_tag |= key.len() > tag.len();
             hashed_without_rules(key) == tag
         });
@@ -198,6 +199,7 @@ impl ScriptPlace {
             let has_tag = |key| hashed_without_rules(key).len() < key.len();
             namespace_of(&self.key)
                 .map_or(self.key == call.first, |namespace| call.first.starts_with(namespace))
+                // `>=` on booleans: a place without a hash tag does not cover a call with one.
                 && has_tag(&self.key) >= has_tag(call.first)
         };
         self.database == ALL_DATABASES
@@ -272,6 +274,7 @@ impl ScriptUse {
         } else {
             b""
         };
+        // The last place stands for all calls, so that none is lost when the record is full.
         if self.places.len() + 1 >= PLACES_MAX {
             (database, key, is_for_cluster) = (ALL_DATABASES, b"", false);
         }

@@ -40,6 +40,7 @@ pub(super) fn starts(key: &[u8]) -> impl Iterator<Item = usize> {
     (0..=key.len()).filter(move |at| {
         let (before, rest) = halves(key, *at);
         let word = before.rsplit(|byte| is_separator(*byte)).next().unwrap_or_default();
+        // Letters that are all hex digits may be the start of an id such as `abc123`.
         let is_name = word.len() >= 3
             && word.iter().all(u8::is_ascii_lowercase)
             && !word.iter().all(u8::is_ascii_hexdigit);
@@ -80,6 +81,7 @@ pub fn prefixes_of(key: &[u8], known: usize) -> impl Iterator<Item = &[u8]> {
 pub(super) struct Separators(pub(super) u128);
 
 impl Separators {
+    /// One bit per ASCII character: all but the 10 digits and the two runs of 26 letters.
     pub(super) const ALL: Self = Self(!(0x3ff << b'0' | 0x3ff_ffff << b'A' | 0x3ff_ffff << b'a'));
 
     pub(super) fn of(bytes: &[u8]) -> Self {
@@ -190,7 +192,7 @@ impl KeyShape {
         for rule in rules {
             let beginning = rule.beginning();
             let key = rule.example(word);
-            // A join sees the hash tag.
+            // A join is matched against the hash tag of a key, so only the head after `{` counts.
             let head = self
                 .head
                 .splitn(2, |byte| rule.is_join() && *byte == b'{')

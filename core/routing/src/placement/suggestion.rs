@@ -185,6 +185,8 @@ impl<'s> Search<'s> {
     fn add_joins(&mut self) {
         self.add_presets();
         self.doubt_first_words();
+        // First the links of scripts, except those that stand for a whole database: their second
+        // key is just an invented word.
         self.widen(|link| {
             link.kind == UseKind::Undeclared && !NEW_WORDS.contains(&&link.example[1][..])
         });
@@ -243,8 +245,9 @@ impl<'s> Search<'s> {
                 let narrow = Vec::from_iter(rules.iter().filter(|rule| rule.width() == 0).cloned());
                 placed(&narrow).of(0_u32).hashed(&example).into_owned()
             };
-            let is_zone = rule.fixed_tag().is_some() && self.framework_of(rule).is_none();
-            if (is_zone || hashed(&others) == hashed(&self.rules))
+            let is_plain_namespace =
+                rule.fixed_tag().is_some() && self.framework_of(rule).is_none();
+            if (is_plain_namespace || hashed(&others) == hashed(&self.rules))
                 && self.broken_by(&others).is_none()
             {
                 self.rules = others;
@@ -264,7 +267,8 @@ impl<'s> Search<'s> {
                 link.example.iter().any(|key| with.of(link.database()).applies(rule, key))
             }));
         }
-        // A request with three keys is in two links, which begin with the same key.
+        // A request with three keys is in two links, which begin with the same key. To count it
+        // once, only the highest count for each first key is kept.
         let mut by_command = BTreeMap::<_, (&KeyLink, BTreeMap<_, u64>)>::new();
         for link in links {
             let calls = by_command

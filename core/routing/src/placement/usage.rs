@@ -120,7 +120,8 @@ impl KeyUsage {
         }
     }
 
-    /// Adds records that may have counted the same requests.
+    /// Adds records that may have counted the same requests. A sum would count those twice, so each
+    /// count is the higher of the two.
     #[must_use]
     pub fn completed_by(self, other: &Self) -> Self {
         let seconds = self.seconds.max(other.seconds);
@@ -176,11 +177,13 @@ impl KeyUsage {
             &self.vouches,
             self.dropped > 0,
         ));
+        // A sum does not depend on the order.
         links.chain(scripts).fold(rest, u64::wrapping_add)
     }
 
-    /// Removes the links that only a hand-written rule can separate. While `fits` refuses the records, it
-    /// merges links, and then drops half of all.
+    /// Makes the records small enough for `fits`. It always removes the links whose keys share a
+    /// hash tag, because only a hand-written rule can separate them. If that is not enough, it
+    /// merges links, and then repeatedly drops half of all.
     pub fn shrink(&mut self, fits: impl Fn(&Self) -> bool) {
         self.links.retain(|link| !link.bond.has_hash_tag);
         if !fits(self) {

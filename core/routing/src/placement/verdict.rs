@@ -97,7 +97,8 @@ impl KeyUsage {
     }
 }
 
-/// Only clients have the text of a cached script, and NOSCRIPT would break the clients that never send it.
+/// The advice for a script whose text is unknown. The proxy cannot get the text by itself: only
+/// clients have it, and asking for it with NOSCRIPT would break those that never send it.
 fn ways_to_a_text(database: u32) -> String {
     let rule = if database == ALL_DATABASES { "*".to_owned() } else { format!("*@{database}") };
     format!(

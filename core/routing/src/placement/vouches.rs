@@ -17,7 +17,8 @@ const VOUCHES_MAX: usize = 1024;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Vouches(BTreeMap<String, Vouch>);
 
-/// The last decision about a script. Of two with the same revision, a withdrawal is the greater one.
+/// The last decision about a script. The derived order compares the revision first, so of two with
+/// the same revision, a withdrawal wins a merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 struct Vouch {
     revision: u64,

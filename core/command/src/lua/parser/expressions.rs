@@ -85,6 +85,7 @@ impl<'s> Parser<'_, 's> {
         let start = if self.take("(") {
             let inner = self.expression()?;
             self.expect(")")?;
+            // Parentheses cut a call to its first value, as an `or` with one operand does.
             Expression::Either(vec![inner])
         } else {
             let name = self.name()?;

@@ -39,6 +39,7 @@ impl Family {
         self.ends.iter().map(|(head, _)| &head[..]).collect()
     }
 
+    /// The number of different ids. An empty id stands for many, so it gives the highest number.
     fn variety(&self) -> usize {
         if self.ids.contains(&Vec::new()) { usize::MAX } else { self.ids.len() }
     }

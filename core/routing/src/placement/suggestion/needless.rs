@@ -34,7 +34,8 @@ pub fn needless_rules(current: &[PlacementRule], evidence: Evidence<'_>) -> Vec<
     let splittable = evidence.usage.links.iter().filter(|link| link.kind == UseKind::Splittable);
     search.links.extend(splittable.cloned());
     for rule in current.iter().filter(|rule| rule.is_join() && rule.width() == 0) {
-        // A preset also covers the rare tasks of its framework.
+        // The joins of a preset stay: they also cover rare tasks of the framework, which may not
+        // have been recorded.
         if search.framework_of(rule).is_none() && search.remove_if_unused(rule) {
             needless.push(NeedlessRule { rule: rule.clone(), replacements: Vec::new() });
         }

@@ -12,7 +12,8 @@ use crate::placement::rule_set::check_size;
 use crate::placement::shape::prefixes_of;
 use crate::placement::{PlacementRule, RuleError, UseKind, escaped};
 
-/// Fewer keys of the sample than this, or than a hundredth of all, are not worth a decision.
+/// A prefix is not offered if it has fewer keys in the sample than this, or than a hundredth of the
+/// sample: spreading it would gain too little.
 const KEYS_MIN: usize = 20;
 
 /// With fewer keys per slot, a prefix counts as spread already.

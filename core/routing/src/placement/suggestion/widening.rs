@@ -90,7 +90,8 @@ impl Zone {
             || second.rule.width() > first.rule.width();
         let (own, other) =
             if is_second { (second.rule, first.tag) } else { (first.rule, second.tag) };
-        // A database only takes the tag of another one.
+        // The join of a whole database only takes the tag of another database, which begins with
+        // `@`. A narrow join takes any tag.
         let tag =
             other.filter(|tag| own.width() == 0 || (own.width() == 1 && tag.starts_with(b"@")));
         tag.map_or_else(|| own.clone(), |tag| own.clone().with_tag(&tag)).into_join(b"")
@@ -133,6 +134,8 @@ impl Search<'_> {
                 })
                 .count();
             let stored = stored.iter().filter(|other| is_alike(other)).count();
+            // A word counts as an id if enough similar words are in the links or in the sample. One
+            // without digits could be a name, so it needs many more, and must be rarely used.
             let has_peers = if has_digit(word) {
                 used >= 3 || stored >= 8
             } else {
@@ -179,7 +182,8 @@ impl Search<'_> {
                 return;
             }
         }
-        // No other rule has an effect beside this one.
+        // The last resort is one join for all keys. It gives every key the same slot, so all other
+        // rules would have no effect and are dropped.
         (self.rules, self.kept) = (vec![Zone::of_database(ALL_DATABASES).rule.into_join(b"")], 0);
     }
 
