@@ -113,7 +113,8 @@ impl ClusterWatch {
         Self(net::spawn(async move {
             let settings = &shared.settings;
             let mut query = Query::new(Arc::clone(settings), log);
-            // The configured nodes may not exist any more.
+            // The nodes of the current slots are asked first, because the configured nodes may not
+            // exist any more.
             if let Ok(table) = topology.send(QuerySlots).await {
                 query.known = nodes_of(&table);
             }
@@ -139,7 +140,8 @@ impl ClusterWatch {
                         None => Readers::default(),
                     };
                     let changes = nodes::assignments(groups, &readers);
-                    // Requests for an offline slot reach no node, so they cause no query.
+                    // Requests for an offline slot reach no node, so no redirection triggers a
+                    // query. The next query must therefore come soon by time.
                     if changes.iter().any(|(_, slot)| slot.primary.is_none()) {
                         period = RETRY_PERIOD;
                     }
@@ -176,7 +178,8 @@ pub async fn first_slots(settings: &Settings, log: &Logger) -> SlotTable {
     let mut query = Query::new(Arc::new(settings.clone()), log.clone());
     let mut table = SlotTable::offline_in(KeySpace::Cluster);
     if let Some(groups) = query.run().await {
-        // The epoch is higher than that of a new table.
+        // A fill fails if its epoch is too low. 1 is higher than the epoch of a new table, so the
+        // result can be ignored.
         let _ = table.fill(1, nodes::assignments(&groups, &Readers::default()));
     }
     table
@@ -303,6 +306,7 @@ impl Query {
         let info = info.as_str().unwrap_or_default();
         let field = |name| info_field(info, name).unwrap_or_default();
         let epoch = field("cluster_current_epoch").parse().unwrap_or(0);
+        // A node that knows only itself and has no slots is new, or has been reset.
         let is_in_cluster =
             field("cluster_known_nodes") != "1" || field("cluster_slots_assigned") != "0";
         let groups = client.request(&[b"CLUSTER", b"SHARDS"]).await?;
@@ -326,13 +330,17 @@ impl Query {
 
 /// The number of databases of a node, at most `limit`. Only Valkey 9 and later can have more than one.
 async fn count_databases(client: &mut RedisClient, limit: usize) -> Result<usize, ClientError> {
+    // A binary search with SELECT: database `exists` is known to exist, and `missing` is the lowest
+    // number that is known not to exist or is beyond the limit.
     let mut exists = 0;
     let mut missing = limit;
     while exists + 1 < missing {
-        // One request is sufficient for most clusters.
+        // Most clusters have only database 0, so trying 1 first ends the search after one request.
         let database = if exists == 0 { 1 } else { exists.midpoint(missing) };
         let number = database.to_string();
         match client.request(&[b"SELECT", number.as_bytes()]).await? {
+            // A node that runs a long script refuses every SELECT. That says nothing about the
+            // database.
             Value::Error(reply) if reply.starts_with("BUSY ") => {
                 return Err(ClientError::Refused { command: "SELECT".to_owned(), reply });
             }

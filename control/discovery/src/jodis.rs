@@ -143,7 +143,8 @@ impl JodisRegistration {
     /// Deletes the node and ends the session. Returns when that is done or has failed.
     pub async fn leave(&self) {
         self.stay.send_replace(Stay::Ended);
-        // The task drops the receiver when it ends, which has a deadline.
+        // The task drops the receiver when it ends. It ends within a deadline, so no timeout is
+        // needed here.
         self.stay.closed().await;
     }
 

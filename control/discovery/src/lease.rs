@@ -301,12 +301,13 @@ impl LeaseTask {
                 () = self.follow(&*session, source) => false,
                 _ = orders.changed() => true,
             };
-            // The node disappears at once, not after the timeout.
+            // Closing the session deletes the lease's node at once. Otherwise it would remain until
+            // the session times out.
             let _ = timeout(CLOSE_TIMEOUT, session.close()).await;
             if is_changed {
                 return;
             }
-            // A new session may end at once.
+            // A new session may end at once, too. Without the delay, this would be a busy loop.
             sleep(RETRY_DELAY).await;
         }
     }
@@ -354,6 +355,8 @@ impl LeaseTask {
             }
             sleep(RETRY_DELAY).await;
         }
+        // The caller drops this future when the order changes, and then closes the session. The
+        // guard ends the lease before that.
         let _holding = Holding(&self.tenure);
         let extended = async {
             while !events.state().is_over() {

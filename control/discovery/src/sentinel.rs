@@ -143,7 +143,8 @@ impl Handler<WatchSentinels> for SentinelActor {
             self.servers = servers;
             self.restart(ctx);
         } else if let Some(watch) = &self.watch {
-            // The sender may have reconfigured the Sentinels.
+            // The sender may have changed what the Sentinels monitor. The watch only listens for
+            // switches, so it would not notice that without a query.
             watch.query();
         }
     }

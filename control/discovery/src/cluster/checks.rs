@@ -106,6 +106,7 @@ impl Checks {
         let migrating = self.nodes.get(primary).and_then(|node| node.migrating.as_ref());
         let resharding = self.reshardings.entry(primary.clone());
         let resharding = resharding.or_insert_with(|| Resharding::new(&group.ranges));
+        // During a resharding only the primary serves reads: its replicas would miss moved keys.
         if migrating.is_some_and(|slots| resharding.update(&group.ranges, slots, now)) {
             return Vec::new();
         }
@@ -141,6 +142,7 @@ impl Node {
                 self.latency = Some((old * (weight - 1) + latency) / weight);
                 self.migrating = Some(migrating);
             }
+            // Forgets the latency and the migrating slots. The next check connects again.
             Err(_) => *self = Self::default(),
         }
     }

@@ -42,7 +42,8 @@ pub fn from_groups(groups: &Value, slots: &Value, asked: &BackendAddr) -> Option
     for group in groups.as_array()? {
         found.extend(groups_of(group, &mut owners, asked, are_ports_unique)?);
     }
-    // A new node can get slots between the two replies.
+    // `groups_of` has removed the owners that CLUSTER SHARDS lists. If one remains, a new node has
+    // got slots between the two replies, and only CLUSTER SLOTS is complete.
     if owners.is_empty() { Some(found) } else { from_slots(slots, asked) }
 }
 
@@ -131,6 +132,7 @@ fn groups_of(
             replicas.push(addr);
         }
     }
+    // A primary with slots comes first, because the first group gets the replicas.
     groups.sort_by_key(|group| group.ranges.is_empty());
     if groups.is_empty() {
         groups.push(Group::default());

@@ -43,7 +43,8 @@ impl Readers {
 /// What the checks know about a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Suitability {
-    /// The node answers, and is connected to its primary.
+    /// The node is a replica that answers and is connected to its primary. Primaries serve reads
+    /// regardless of this field.
     pub(super) is_usable: bool,
     /// The node is among those with the lowest latency.
     pub(super) is_near: bool,

@@ -94,6 +94,7 @@ async fn watch(
     let mut offsets = Offsets::default();
     loop {
         let asked = Instant::now();
+        // ORDER: the primary is asked first, so that a replica without lag has reached its offset.
         if lag_max.is_some()
             && let Some(offset) = primary.offset(&settings).await
         {
@@ -160,10 +161,12 @@ struct Offsets(VecDeque<(Instant, u64)>);
 impl Offsets {
     /// Adds the answer to a request that was sent at `asked` or later.
     fn add(&mut self, asked: Instant, offset: u64) {
-        // After a restart, the primary counts from the beginning.
+        // A lower offset means that the primary has restarted and counts from the beginning, so the
+        // old offsets cannot be compared with new ones.
         if self.0.back().is_some_and(|(_, last)| *last > offset) {
             self.0.clear();
         }
+        // Of equal offsets only the latest time is kept.
         self.0.pop_back_if(|(_, last)| *last == offset);
         self.0.push_back((asked, offset));
         if self.0.len() > OFFSETS_MAX {

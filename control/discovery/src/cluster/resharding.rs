@@ -18,13 +18,13 @@ const QUIET_TIME: Duration = Duration::from_secs(10);
 pub(super) struct Resharding {
     ranges: Vec<(SlotId, SlotId)>,
     migrating: Vec<SlotId>,
-    changed: Option<Instant>,
+    changed_at: Option<Instant>,
 }
 
 impl Resharding {
     /// The state of a primary that is seen for the first time.
     pub(super) fn new(ranges: &[(SlotId, SlotId)]) -> Self {
-        Self { ranges: ranges.to_vec(), migrating: Vec::new(), changed: None }
+        Self { ranges: ranges.to_vec(), migrating: Vec::new(), changed_at: None }
     }
 
     /// Notes the result of a check. Returns whether a resharding is in progress.
@@ -35,9 +35,10 @@ impl Resharding {
         now: Instant,
     ) -> bool {
         if self.ranges != ranges || self.migrating != migrating {
-            *self = Self { migrating: migrating.to_vec(), changed: Some(now), ..Self::new(ranges) };
+            *self =
+                Self { migrating: migrating.to_vec(), changed_at: Some(now), ..Self::new(ranges) };
         }
-        self.changed.is_some_and(|changed| now.duration_since(changed) < QUIET_TIME)
+        self.changed_at.is_some_and(|changed_at| now.duration_since(changed_at) < QUIET_TIME)
     }
 }
 

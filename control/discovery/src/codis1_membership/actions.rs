@@ -134,7 +134,8 @@ impl Actions {
         in_order(names.iter().filter(|name| !self.known.contains(*name)))
     }
 
-    /// Whether the dashboard may have deleted actions that this proxy has never listed.
+    /// Whether the dashboard may have deleted actions that this proxy has never listed. It deletes
+    /// the oldest first, so nothing was missed while a known action is still listed.
     pub(super) fn has_gap(&self, names: &[String]) -> bool {
         !self.known.is_empty() && !names.iter().any(|name| self.known.contains(name))
     }

@@ -76,6 +76,7 @@ impl MemberSlots {
             .await;
         let newest = Actions::newest(&names.unwrap_or_default(), HISTORY_MAX);
         let mut last = BTreeMap::new();
+        // From the newest action to the oldest, so the first one found for a slot is its last.
         for batch in newest.rchunks(BATCH_MAX) {
             for (_, _, action) in read_actions(session, &self.paths, batch).await.into_iter().rev()
             {
@@ -102,7 +103,8 @@ fn status_in(event: &ActionEvent, slot: SlotId) -> Option<SlotStatus> {
         | ActionEvent::SlotPreMigrate(slot)
         | ActionEvent::SlotMigrate(slot) => (slot.id == number).then_some(slot.state.status),
         ActionEvent::MultiSlotChanged(slots) => {
-            // Ranges never migrate. Whether their slots are served is in the slots' nodes.
+            // An action about a range never begins a migration, so any status other than `Migrate`
+            // and `PreMigrate` will do. Whether the slots are served is in their nodes.
             (slots.from..=slots.to).contains(&number).then_some(SlotStatus::Online)
         }
         ActionEvent::GroupChanged(_) | ActionEvent::GroupRemove(_) => None,

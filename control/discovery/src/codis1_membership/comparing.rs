@@ -66,7 +66,8 @@ impl Comparisons {
 }
 
 impl MemberSlots {
-    /// Compares all slots if a comparison is pending.
+    /// Compares all slots if the time for the next comparison has come. A difference becomes an
+    /// alarm only if the previous comparison has found it, too.
     pub(super) async fn compare(&mut self, session: &Session) {
         if Instant::now() < self.comparisons.next {
             return;

@@ -30,7 +30,7 @@ use super::status::AlarmSubject;
 use super::task::MembershipTask;
 use crate::coordination::ActionReport;
 
-/// The time that a dashboard needs to delete an action that it has started to collect.
+/// The time between a dashboard forbidding answers to an old action and deleting that action.
 const COLLECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The shortest delay before unsettled slots are read again. It doubles while nothing changes.
@@ -169,14 +169,14 @@ impl MembershipTask {
             .waiting()
             .map(|(number, action)| (number, action.scope.slots(groups_of), action.is_answerable()))
             .collect();
-        let ordered: BTreeSet<SlotId> =
+        let named_by_actions: BTreeSet<SlotId> =
             scopes.iter().flat_map(|(_, slots, _)| slots.clone()).collect();
-        self.slots.comparisons.forget(&ordered);
+        self.slots.comparisons.forget(&named_by_actions);
         let mut slots = others;
-        slots.extend(&ordered);
+        slots.extend(&named_by_actions);
         let mut has_progress = false;
         if !slots.is_empty() {
-            match self.slots.update(session, &slots, &ordered).await {
+            match self.slots.update(session, &slots, &named_by_actions).await {
                 Ok(is_changed) => has_progress |= is_changed,
                 Err(()) => return has_progress,
             }
@@ -194,6 +194,10 @@ impl MembershipTask {
     async fn answer(&mut self, session: &Session, me: &Proxy, sequence: Sequence) -> bool {
         let waiting = self.actions.waiting().find(|(known, _)| *known == sequence);
         let Some((_, action)) = waiting else { return false };
+        debug_assert!(
+            action.is_answerable(),
+            "a dead predecessor's requests must have had time to reach the servers"
+        );
         let Ok(path) = self.answer_path(&action.name, &action.addressee) else { return false };
         let created =
             session.coordinator.create(&path, me.encode(), Lifetime::Persistent, Permissions::File);
@@ -209,7 +213,8 @@ impl MembershipTask {
             Err(CoordinatorError::NoNode { .. }) => {
                 debug!(self.deps.log, "action was withdrawn"; "action" => &action.name);
             }
-            // A dashboard that collects old actions forbids new answers before it deletes them.
+            // A dashboard that cleans up old actions forbids new answers before it deletes them. So
+            // this error is expected for a while, and raises no alarm.
             Err(CoordinatorError::Denied { .. }) if action.since.elapsed() < COLLECTION_TIMEOUT => {
                 return false;
             }

@@ -67,6 +67,7 @@ impl MemberSlots {
         actions: &Actions,
         listed: &[String],
     ) {
+        // Deleted actions may have changed any slot.
         if actions.has_gap(listed) {
             return self.fill_all(session).await;
         }
@@ -104,13 +105,13 @@ impl MemberSlots {
     /// filled.
     async fn apply(&mut self, readings: Vec<Reading>, reason: Reason<'_>) -> Result<bool, ()> {
         let Some(table) = self.table().await else { return Err(()) };
-        let is_all = matches!(reason, Reason::GoingOnline);
+        let is_going_online = matches!(reason, Reason::GoingOnline);
         let mut changes = Vec::new();
         let mut faults = Vec::new();
         for reading in readings {
             let was = table.assignment(reading.slot);
             let assignment = self.next_assignment(&reading, was, reason);
-            if is_all || assignment != *was {
+            if is_going_online || assignment != *was {
                 changes.push((reading.slot, assignment));
             }
             faults.push((reading.slot, reading.route.err()));
@@ -146,13 +147,13 @@ impl MemberSlots {
     ) -> SlotAssignment {
         let Reading { slot, groups, route } = reading;
         let notes = self.notes.entry(*slot).or_default();
-        let is_ordered = match reason {
+        let may_begin_migration = match reason {
             Reason::GoingOnline => true,
             Reason::Actions(slots) => slots.contains(slot),
         };
         let mut assignment = match route {
             // INVARIANT A-3.
-            Ok(new) if !is_ordered && begins_migration(was, new) => was.clone(),
+            Ok(new) if !may_begin_migration && begins_migration(was, new) => was.clone(),
             Ok(new) => {
                 notes.is_blocked = new.is_locked;
                 notes.groups = groups.unwrap_or(notes.groups);
@@ -160,7 +161,8 @@ impl MemberSlots {
             }
             Err(_) => {
                 if matches!(reason, Reason::GoingOnline) {
-                    // INVARIANT L-3: the last valid route may be outdated.
+                    // INVARIANT L-3: the last valid route may be outdated, so the requests of the
+                    // slot wait until its nodes are valid.
                     notes.is_blocked = !was.is_offline();
                 }
                 notes.groups = groups.unwrap_or(notes.groups);
@@ -173,7 +175,7 @@ impl MemberSlots {
             self.held_until.remove(slot);
         }
         notes.is_locked = notes.is_blocked || is_held;
-        // The last valid route may be locked because the session was lost.
+        // `was` may still have the lock from a lost session, so the flag is always overwritten.
         assignment.is_locked = notes.is_locked;
         assignment
     }

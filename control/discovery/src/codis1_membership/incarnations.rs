@@ -85,7 +85,8 @@ impl Incarnations {
     /// machine, where its process has ended.
     pub(super) fn is_predecessor(&self, other: &Proxy) -> bool {
         let has_run_here = self.deps.is_own_host && other.addr == self.deps.addr;
-        // In a container every run may have the same process id.
+        // In a container every run may have the same process id. If the id is ours now, the process
+        // that had it before has ended.
         let has_our_pid = other.pid == own_id();
         has_run_here && !self.contains(other) && (has_our_pid || has_ended(other.pid))
     }

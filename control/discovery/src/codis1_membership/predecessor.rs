@@ -51,7 +51,8 @@ impl MembershipTask {
                     .await
                     .is_some()
                 {
-                    // The predecessor has answered. An announcement still applies to the slot.
+                    // The predecessor has answered. If the action announced a migration, the
+                    // requests of its slot must still wait in this process.
                     self.slots.hold_announced(&WaitingAction::new(name, &action));
                 } else {
                     self.add_action(sequence, name, &action, addressee);

@@ -23,7 +23,8 @@ pub(super) fn has_ended(pid: i64) -> bool {
         return false;
     }
     match std::fs::read_to_string(processes.join(pid.to_string()).join("stat")) {
-        // `pid (name) state ...`; the name may contain any character.
+        // `pid (name) state ...`; the name may contain any character, so the search begins at the
+        // end. `Z` is a zombie, and `X` a dead process.
         Ok(stat) => stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with(['Z', 'X'])),
         Err(error) => error.kind() == std::io::ErrorKind::NotFound,
     }

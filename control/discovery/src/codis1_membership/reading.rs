@@ -152,7 +152,7 @@ pub(super) async fn read_actions(
             Ok(read)
         })
         .await;
-    // The last action about a slot must come last.
+    // The concurrent reads finish in any order, but the last action about a slot must come last.
     read.sort_by_key(|(sequence, ..)| *sequence);
     read
 }
@@ -181,19 +181,19 @@ where
     let mut running = JoinSet::new();
     for item in items {
         if running.len() >= READS_MAX {
-            take(running.join_next().await, &mut done)?;
+            pass_result(running.join_next().await, &mut done)?;
         }
         running.spawn(work(item));
     }
     while !running.is_empty() {
-        take(running.join_next().await, &mut done)?;
+        pass_result(running.join_next().await, &mut done)?;
     }
     Ok(())
 }
 
 type Joined<T> = Option<Result<Result<T, CoordinatorError>, tokio::task::JoinError>>;
 
-fn take<T>(joined: Joined<T>, done: &mut impl FnMut(T)) -> Result<(), CoordinatorError> {
+fn pass_result<T>(joined: Joined<T>, done: &mut impl FnMut(T)) -> Result<(), CoordinatorError> {
     match joined {
         Some(Ok(result)) => done(result?),
         // A task ends without a result only if the process ends.

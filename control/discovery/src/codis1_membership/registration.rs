@@ -157,7 +157,8 @@ impl MembershipTask {
             let _ = session.coordinator.delete(&path, Some(node.stat.version)).await;
             return Ok(());
         }
-        // Dashboards send slot updates only to the other proxy.
+        // Dashboards send slot updates only to the other proxy, so the routes of this one would
+        // become outdated.
         self.stop_serving().await;
         let text = format!(
             "`{path}` is another proxy with the id or the address of this one (address {}, process \

@@ -86,6 +86,7 @@ pub(super) struct Groups {
 impl Groups {
     /// The groups in a slot's node.
     pub(super) fn of(slot: &Slot) -> Self {
+        // A negative number stands for no group.
         let exists = |group: i32| (group >= 0).then_some(group);
         match slot.state.status {
             SlotStatus::Offline => Self::default(),

@@ -84,6 +84,8 @@ impl MemberSlots {
     /// Codis before 1.9.6 and RebornDB announce a migration without changing the slot's node. Requests
     /// for the slot wait nevertheless, until the next action about the slot or a deadline.
     pub(super) fn hold_announced(&mut self, action: &WaitingAction) {
+        // With empty groups, an action about a group names no slot, so it neither begins nor ends a
+        // wait.
         let slots = action.scope.slots(|_| Groups::default());
         let is_announcement = action.kind == "slot_premigrate";
         match self.deps.shared.settings.config.topology {

@@ -106,8 +106,8 @@ pub(super) struct MembershipTask {
     pub(super) has_registered: bool,
     /// The actions for a predecessor have been taken over.
     has_taken_over: bool,
-    /// Slots may be unlocked.
-    is_serving: bool,
+    /// Set before slots are filled, and cleared when `stop_serving` has locked them all.
+    may_have_unlocked_slots: bool,
     /// All slots are filled, and clients are served.
     is_online: bool,
     /// The workers' lease on the slots lasts as long as the session.
@@ -135,7 +135,7 @@ impl MembershipTask {
         let paths = Paths::new(family, &config.product_name)?;
         let node_path = paths.proxy(&config.proxy_id)?;
         let fence_path = paths.fence(&deps.addr)?;
-        // INVARIANT L-1.
+        // INVARIANT L-1: the workers must not use any slot before the proxy is online.
         deps.shared.lease.end();
         let deps = Rc::new(deps);
         let incarnations = Incarnations::new(Rc::clone(&deps));
@@ -152,7 +152,7 @@ impl MembershipTask {
             has_fence: false,
             has_registered: false,
             has_taken_over: false,
-            is_serving: false,
+            may_have_unlocked_slots: false,
             is_online: false,
             has_lease: Rc::new(Cell::new(false)),
             resumes_online: false,
@@ -324,7 +324,7 @@ impl MembershipTask {
             self.wait_for_online(session, me, &mut state, &mut listing).await;
             // A dashboard may have deleted the fence while the proxy was offline.
             self.create_fence(session, me).await;
-            self.is_serving = true;
+            self.may_have_unlocked_slots = true;
             if self.is_online {
                 self.slots.catch_up(session, &self.actions, &listing.names).await;
             } else {
@@ -395,11 +395,11 @@ impl MembershipTask {
         self.is_online = false;
         self.has_lease.set(false);
         self.deps.shared.lease.end();
-        while self.is_serving {
+        while self.may_have_unlocked_slots {
             let lock = LockSlots { cut_off_after: Some(LOCK_DRAIN_TIMEOUT) };
             match self.deps.topology.send(lock).await {
                 // Without an answer the proxy is stopping.
-                Ok(Ok(_)) | Err(_) => self.is_serving = false,
+                Ok(Ok(_)) | Err(_) => self.may_have_unlocked_slots = false,
                 Ok(Err(error)) => {
                     error!(self.deps.log, "slots could not be locked"; "error" => %error);
                     sleep(RETRY_DELAY).await;

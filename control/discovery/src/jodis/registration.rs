@@ -81,7 +81,8 @@ fn judge(node: Option<&Node>, data: &[u8], has_claimed: bool) -> Finding {
     if node.stat.is_ours {
         return if is_same { Finding::Correct } else { Finding::Overwritten(version) };
     }
-    // The data contains our start time, so no other proxy writes the same data.
+    // The data contains our start time, so a node with the same data is from our previous session.
+    // A persistent node belongs to no session, so no live proxy owns it.
     if is_same || !has_claimed || node.stat.lifetime == Lifetime::Persistent {
         return Finding::Stale(version);
     }
@@ -157,7 +158,7 @@ impl RegistrationTask {
                     self.status.end_session();
                     self.note_end(state);
                 }
-                Err(error) => self.note(&error),
+                Err(error) => self.note_error(&error),
             }
         }
     }
@@ -192,7 +193,7 @@ impl RegistrationTask {
                 Err(error) => {
                     let since = *failing_since.get_or_insert_with(Instant::now);
                     if !error.is_passing() || since.elapsed() >= ALARM_DELAY {
-                        self.note(&error);
+                        self.note_error(&error);
                     }
                 }
             }
@@ -275,7 +276,8 @@ impl RegistrationTask {
             return self.create(session).await;
         }
         let replaced = session.multi(&[deletion, self.creation()]).await;
-        // An old server closes the connection when it receives an unknown request.
+        // An old server closes the connection when it receives an unknown request, which looks like
+        // a temporary error. So after such an error, the next attempt uses two steps.
         self.is_stepwise.set(matches!(&replaced, Err(error) if error.is_passing()));
         replaced.map(|_| ())
     }
@@ -296,7 +298,7 @@ impl RegistrationTask {
             "node" => %self.path, "error" => error);
     }
 
-    fn note(&self, error: &CoordinatorError) {
+    fn note_error(&self, error: &CoordinatorError) {
         // Another client has changed the node in the meantime; it is read again.
         if matches!(
             error,
@@ -312,7 +314,7 @@ impl RegistrationTask {
     fn note_end(&self, state: SessionState) {
         if state == SessionState::Refused {
             let error = CoordinatorError::Refused { at: self.deps.addrs.clone() };
-            return self.note(&error);
+            return self.note_error(&error);
         }
         warn!(self.deps.log, "the session with the coordinator is over, the proxy opens a new one";
             "coordinator" => &self.deps.addrs);

@@ -126,7 +126,8 @@ impl RegistrationStatus {
     }
 
     pub(super) fn end_session(&self) {
-        // The session is dropped after the lock is released.
+        // The binding keeps the session beyond this statement, so it is dropped after the lock is
+        // released.
         let _session = self.state().end_session();
     }
 

@@ -26,6 +26,8 @@ pub(super) async fn extend(tenure: &Tenure) {
             let length = Duration::from_millis(grantors.grant_ms);
             if is_granted(http, &grantors, length / 4).await {
                 tenure.note_grant(&grantors, sent);
+                // The grant is renewed after a tenth of its length, so several attempts can fail
+                // before it ends.
                 pause = pause.max(length / 10);
             }
         }

@@ -53,7 +53,7 @@ impl Parts {
         self.end().is_some_and(|end| Instant::now() < end)
     }
 
-    fn has(&self, grantors: Option<&Grantors>) -> bool {
+    fn has_grantors(&self, grantors: Option<&Grantors>) -> bool {
         let own = self.grantors.as_ref().map(|own| (own.grant_ms, &own.dashboards));
         own == grantors.map(|other| (other.grant_ms, &other.dashboards))
     }
@@ -86,7 +86,7 @@ impl Tenure {
         if number < parts.number {
             return Err(OutdatedOrder);
         }
-        let is_same = parts.has(grantors);
+        let is_same = parts.has_grantors(grantors);
         // INVARIANT E-4.
         if !parts.is_running() || (!is_same && parts.session.is_none()) {
             return Ok(false);
@@ -132,7 +132,7 @@ impl Tenure {
         self.publish(&parts);
     }
 
-    /// Reports the end of a grant.
+    /// Reports the end of a grant. A grant ends by time alone, so this has to be called regularly.
     pub(super) fn check_grant(&self) {
         let parts = self.parts();
         let is_granted = *self.states.borrow() == LeaseState::Granted;
@@ -145,6 +145,8 @@ impl Tenure {
     /// heartbeats, so the lease of a proxy that dies ends with its session.
     pub(super) fn needed_grantors(&self) -> Option<Grantors> {
         let parts = self.parts();
+        // Each answer moves the expiry ahead. If only half of the timeout is left, answers are
+        // missing.
         let is_late = |(expiry, timeout)| Instant::now() + timeout / 2 >= expiry;
         let is_needed = parts.is_running() && parts.session.is_none_or(is_late);
         if is_needed { parts.grantors.clone() } else { None }
@@ -155,7 +157,8 @@ impl Tenure {
     pub(super) fn note_grant(&self, grantors: &Grantors, sent: Instant) {
         let mut parts = self.parts();
         // INVARIANT E-3, E-4.
-        if parts.is_running() && parts.has(Some(grantors)) {
+        if parts.is_running() && parts.has_grantors(Some(grantors)) {
+            // Counted from the sending, so the grant never ends later here than for a dashboard.
             parts.granted_until = Some(sent + Duration::from_millis(grantors.grant_ms));
             self.apply(&parts);
         }

@@ -38,10 +38,11 @@ const ENDPOINTS: &str = "/api.DiscoveryService/StreamSvcEndpoints";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// When an idle connection is checked, and how often until it counts as lost.
+/// The TCP keepalive: the idle time before the first probe, the interval between probes, and the
+/// number of unanswered probes after which the connection counts as lost.
 const KEEPALIVE: (Duration, Duration, u32) = (Duration::from_secs(30), Duration::from_secs(5), 3);
 
-/// The delays before the next attempt to connect.
+/// The shortest and the longest delay before the next attempt to connect.
 const DELAYS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
 
 /// After a connection of this duration, the delays start over.
@@ -92,7 +93,7 @@ struct Client {
     view: View,
     services: watch::Sender<Services>,
     /// Whether the lost connection has been logged.
-    is_reported: bool,
+    is_loss_logged: bool,
     log: Logger,
 }
 
@@ -102,7 +103,7 @@ pub(super) async fn follow(
     services: watch::Sender<Services>,
     log: Logger,
 ) {
-    let mut client = Client { view, services, is_reported: false, log };
+    let mut client = Client { view, services, is_loss_logged: false, log };
     let mut backoff = Backoff::new(DELAYS.0, DELAYS.1);
     loop {
         let started = Instant::now();
@@ -147,7 +148,7 @@ impl Client {
                             "connected to the management server";
                             "server" => &server.endpoint
                         );
-                        self.is_reported = false;
+                        self.is_loss_logged = false;
                         progress = Progress::Partial(Instant::now() + COMPLETE_AFTER);
                     }
                     self.apply(update, &streams)?;
@@ -222,7 +223,7 @@ impl Client {
 
     /// Logs a warning once until the next connection.
     fn report_lost(&mut self, server: &ManagementServer, error: &str) {
-        if std::mem::replace(&mut self.is_reported, true) {
+        if std::mem::replace(&mut self.is_loss_logged, true) {
             debug!(self.log, "still not connected to the management server"; "error" => error);
         } else {
             warn!(

@@ -21,7 +21,7 @@ const TCP: i32 = 1;
 const REDIS: i32 = 3;
 
 /// The value that marks a server which is only used as a backup.
-const BACKUP: i32 = 1;
+const BACKUP_TYPE: i32 = 1;
 
 /// Why a service or one of its servers cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -59,7 +59,7 @@ fn address_of(address: &wire::Address) -> Result<Address, Invalid> {
 pub(super) fn endpoint_of(endpoint: &wire::Endpoint) -> Result<Endpoint, Invalid> {
     let address = endpoint.address.as_ref().ok_or(Invalid::Missing("address"))?;
     let kind = match endpoint.r#type {
-        BACKUP => EndpointType::Backup,
+        BACKUP_TYPE => EndpointType::Backup,
         _ => EndpointType::Main,
     };
     Ok(Endpoint { address: address_of(address)?, kind })
@@ -141,6 +141,7 @@ fn redis_option_of(option: &wire::RedisOption) -> Result<RedisOption, Invalid> {
     };
     let compression = option.compression.as_ref().map(|compression| {
         let wire::Compression { enable, algorithm, threshold } = *compression;
+        // 0 is Snappy, the only algorithm.
         match (algorithm, threshold) {
             (0, 0) => Err(value("compression.threshold", 0)),
             (0, _) => Ok(Compression { enable, threshold }),

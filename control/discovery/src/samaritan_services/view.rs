@@ -105,7 +105,8 @@ impl View {
         let has_other_protocol =
             entry.config.as_ref().is_some_and(|old| old.protocol != config.protocol);
         if has_other_protocol && entry.are_all_removed {
-            // A service for Redis keeps its last servers, but these have never been its servers.
+            // A Redis service keeps its last servers even if all are removed. These were removed
+            // under the old protocol, so they must not come back with the new one.
             entry.used.clear();
         }
         entry.config = Some(config);
@@ -115,6 +116,7 @@ impl View {
     /// Updates the servers of a service. Returns the reason why some of them are ignored.
     pub(super) fn move_to(&mut self, response: &wire::EndpointResponse) -> Result<(), Invalid> {
         let Some(entry) = self.entries.get_mut(&response.svc_name) else { return Ok(()) };
+        // The first response of a connection has the whole list. Later ones have only changes.
         if !std::mem::replace(&mut entry.has_endpoints, true) {
             entry.endpoints.clear();
         }

@@ -42,7 +42,8 @@ pub(super) async fn apply(context: &WatchContext, primaries: &Primaries) -> bool
     }
 }
 
-/// Removes switches between two addresses of the same server.
+/// Removes switches between two addresses of the same server, such as its name and its IP address.
+/// Both report the same run id. If one does not answer, the switch is kept.
 async fn without_aliases(
     context: &WatchContext,
     switches: Vec<PrimarySwitch>,

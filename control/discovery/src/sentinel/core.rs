@@ -89,6 +89,7 @@ pub(super) fn switches(table: &SlotTable, primaries: &Primaries) -> Vec<PrimaryS
         primary.into_iter().chain(source)
     });
     let wrong = named.filter_map(|(group, old)| {
+        // Sentinels name servers without a scheme, so the new address gets that of the old one.
         let new = primaries.get(&group)?.with_tls(old.is_tls());
         (*old != new).then(|| PrimarySwitch { group, old: old.clone(), new })
     });

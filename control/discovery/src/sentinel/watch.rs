@@ -159,6 +159,7 @@ async fn follow_round(context: &WatchContext, trigger: &Notify) -> bool {
                     "cause" => cause);
             }
             Ok(None) => return false,
+            // The time for the renewal has come.
             Err(_) => return true,
         }
     }
