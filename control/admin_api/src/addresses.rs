@@ -50,19 +50,20 @@ pub enum AddressError {
 /// address as `[::]`. With `tcp4` it prints `0.0.0.0`.
 #[must_use]
 pub fn codis_text(local: SocketAddr, proto: ProtoType) -> String {
-    go_text(local, proto, has_both_families)
+    go_text(local, proto, supports_ipv6)
 }
 
-fn go_text(local: SocketAddr, proto: ProtoType, has_both: impl FnOnce() -> bool) -> String {
+fn go_text(local: SocketAddr, proto: ProtoType, has_ipv6: impl FnOnce() -> bool) -> String {
     let is_any = local.is_ipv4() && local.ip().is_unspecified();
-    if is_any && proto == ProtoType::Tcp && has_both() {
+    if is_any && proto == ProtoType::Tcp && has_ipv6() {
         SocketAddr::from((Ipv6Addr::UNSPECIFIED, local.port())).to_string()
     } else {
         local.to_string()
     }
 }
 
-fn has_both_families() -> bool {
+/// Whether this machine supports IPv6: a socket can be bound to `[::]`.
+fn supports_ipv6() -> bool {
     TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok()
 }
 
@@ -133,9 +134,9 @@ fn is_global_unicast(ip: &IpAddr) -> bool {
 mod tests {
     use super::*;
 
-    fn check_text(local: &str, proto: ProtoType, has_both: bool, expected: &str) {
-        let text = go_text(local.parse().unwrap(), proto, || has_both);
-        assert_eq!(text, expected, "{local} {proto} {has_both}");
+    fn check_text(local: &str, proto: ProtoType, has_ipv6: bool, expected: &str) {
+        let text = go_text(local.parse().unwrap(), proto, || has_ipv6);
+        assert_eq!(text, expected, "{local} {proto} {has_ipv6}");
     }
 
     #[test]

@@ -8,8 +8,11 @@
 //! The token identifies a proxy in the coordinator. It depends only on the machine and the addresses, so
 //! it does not change with a restart, and a codis-proxy on the same addresses has the same token.
 //!
-//! The xauth proves that the caller has the password: `admin_auth`, or `product_auth`. It is constant
-//! and part of URLs, so URLs must not be logged.
+//! The xauth proves that the caller has the password: `admin_auth`, or `product_auth`. It is
+//! constant and part of URLs, so URLs must not be logged.
+//!
+//! In this module, a proof is a hash of the password and of the addresses that a request names. It
+//! is sent in a header. It is unrelated to the proofs of a failover.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -95,6 +98,7 @@ fn mac_addresses_in(folder: &Path) -> Vec<String> {
     interfaces
         .filter_map(|interface| fs::read_to_string(interface.ok()?.path().join("address")).ok())
         .map(|address| address.trim().to_ascii_lowercase())
+        // Interfaces without hardware, such as loopback, have an empty address or only zeros.
         .filter(|address| address.bytes().any(|byte| !matches!(byte, b'0' | b':')))
         .collect()
 }

@@ -27,7 +27,7 @@ pub struct SavedBackup {
     pub bytes: u64,
     /// How long the command has run.
     pub duration_ms: u64,
-    /// The command of `--then` has taken the backup.
+    /// The command that `--then` names, which is meant to copy the backup elsewhere, has succeeded.
     pub is_copied: bool,
 }
 

@@ -44,7 +44,8 @@ const STATUS_OK: u16 = 200;
 /// The status of a refused request. The body contains the cause.
 const STATUS_REFUSED: u16 = 800;
 
-/// The most characters of the cause of a refusal. More than any cause of Keyway has, which ends with its advice.
+/// The most characters of the cause of a refusal. Keyway's causes end with advice, so the limit is
+/// higher than the length of any of them, and the advice is never cut off.
 const CAUSE_CHARS_MAX: usize = 4000;
 
 /// The reason why a request to a proxy or a dashboard failed.
@@ -265,6 +266,7 @@ impl AuthenticatedClient {
         let path = path.replace("{xauth}", self.xauth.expose());
         self.client
             .request(method, &format!("/api/proxy/{path}"))
+            // The value 2 says that this program knows placement rules, including joins.
             .insert_header((crate::placement::KNOWS_RULES_HEADER, "2"))
     }
 }

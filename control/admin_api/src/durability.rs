@@ -1,6 +1,7 @@
 //! The body of a slot update in a product with durable writes or an import. Other products send the array of slots alone.
 //!
-//! A proxy that does not know this form refuses it, so it gets no slots of such a product.
+//! The body is an object, while older proxies expect an array and refuse it. This is intended: such
+//! a proxy would ignore the settings, so it must get no slots of such a product.
 
 use routing::durability::DurabilityForm;
 use serde::{Deserialize, Serialize};

@@ -47,7 +47,8 @@ pub struct Generation {
 pub struct Generations {
     /// The last generation of each leader. The current generation is at the end.
     last: Vec<Generation>,
-    /// All generations up to this epoch are included.
+    /// The highest epoch that was dropped from `last`, to keep that list bounded. Generations up to
+    /// this epoch can no longer be compared, so they all count as included.
     complete_until: u64,
 }
 
@@ -65,7 +66,10 @@ impl Generations {
             || self.last.iter().any(|last| last.epoch == epoch && last.number >= number)
     }
 
-    /// Counts a change of the leader with this epoch. The change supersedes the generations `accepted` of another store.
+    /// Counts a change of the leader with this epoch.
+    ///
+    /// `accepted` has generations of another store that the change supersedes. They are recorded as
+    /// if this store had had them, so that proxies with these generations accept its updates.
     pub fn count(&mut self, epoch: u64, accepted: &[Generation]) {
         let mut number = self.current().number;
         for generation in accepted {
@@ -123,7 +127,9 @@ pub struct GroupMembers {
     pub servers: Vec<String>,
 }
 
-/// `PUT /api/proxy/groups/{xauth}`: what the slots of a proxy lack to recover a product. A proxy only keeps it.
+/// `PUT /api/proxy/groups/{xauth}`: the servers of all groups. A lost store is recovered from the
+/// proxies, and their slots alone do not name every server. A proxy only keeps the form, and does
+/// not route by it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupsForm {
     /// A proxy ignores the form unless its slots have this generation.

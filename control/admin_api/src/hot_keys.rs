@@ -64,6 +64,7 @@ pub struct HotKeyLine {
 
 impl HotKeyLine {
     fn add(&mut self, other: &Self) {
+        // Rates have one decimal. Rounding keeps a sum from becoming 0.30000000000000004.
         let sum = |a: f64, b: f64| ((a + b) * 10.0).round() / 10.0;
         self.requests_per_second = sum(self.requests_per_second, other.requests_per_second);
         self.reads_per_second = sum(self.reads_per_second, other.reads_per_second);

@@ -92,6 +92,9 @@ impl HttpClient {
     #[must_use]
     pub fn request(&self, method: Method, url: &str) -> ClientRequest {
         let Some((addr, path)) = tls_over_ipv6(url) else { return self.0.request(method, url) };
+        // The HTTP library takes the name for TLS from the URL, and refuses an IPv6 address there.
+        // So the URL gets a made-up name that encodes the address. That name is never resolved,
+        // because `address` gives the real one.
         let stand_in = format!("https://{}:{}{path}", stand_in_name(*addr.ip()), addr.port());
         self.0
             .request(method, stand_in)
@@ -148,7 +151,8 @@ impl From<SendRequestError> for HttpError {
             SendRequestError::Connect(ConnectError::Timeout) => {
                 Self::Connect("connection timed out".to_owned())
             }
-            // The library reports this after it has sent the request.
+            // Despite its name, the library reports this error after it has sent the request. So it
+            // must not become `Connect`, which promises that the server has received nothing.
             SendRequestError::Connect(ConnectError::Disconnected) => {
                 Self::Response("the connection was closed".to_owned())
             }

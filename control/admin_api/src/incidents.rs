@@ -12,7 +12,8 @@ use crate::machines::Machine;
 use crate::problems::ProblemKind;
 use crate::product::{GroupReport, ProblemReport, ProductReport};
 
-/// One process that does not answer says nothing about its machine.
+/// A machine only counts as down if it has at least this many processes, and none answers. A single
+/// process that does not answer may simply have crashed.
 const PROCESSES_MIN: usize = 2;
 
 /// The kinds that say that one process does not answer.
@@ -119,14 +120,14 @@ fn of_machine(report: &ProductReport, machine: String) -> IncidentReport {
     }
 }
 
-fn advice(report: &ProductReport, has_primaries: bool, machine: &Machine<'_>) -> &'static str {
+fn advice(report: &ProductReport, has_lost_slots: bool, machine: &Machine<'_>) -> &'static str {
     let mut silent = report.silent_primaries.iter().filter(|primary| machine.has(&primary.addr));
     let is_hindered = silent.any(|primary| primary.obstacle.is_some());
     let has_failover = report.failover == "on" || !report.sentinels.is_empty();
-    if !has_primaries && report.failover == "on" {
+    if !has_lost_slots && report.failover == "on" {
         "start it, and wait: its servers rejoin by themselves. Only remove them if it is lost for \
          good"
-    } else if !has_primaries {
+    } else if !has_lost_slots {
         "start it, and check that its servers follow their primaries again"
     } else if report.failover == "on"
         && report.sentinels.is_empty()

@@ -112,7 +112,8 @@ pub enum KeyHold {
     Held(Vec<StreamPosition>),
     /// The slots cannot be held now, but a later attempt may succeed.
     Later(String),
-    /// The backup has to record changes.
+    /// The primaries cannot fork at one moment, for this reason. A backup is still possible, but it
+    /// has to record the changes that follow each snapshot.
     Impossible(String),
     /// The slots cannot be held, so no backup is possible.
     Refused(String),

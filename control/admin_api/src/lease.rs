@@ -76,7 +76,9 @@ pub struct GrantReport {
     pub unused_for_ms: u64,
 }
 
-/// The proof for requests about grants. It contains the address of the dashboard, so one process never counts as two.
+/// The proof for requests about grants. It contains the address of the dashboard, and a dashboard
+/// only accepts proofs for its own address. So a process that is reachable under two addresses
+/// cannot count twice towards a majority.
 #[must_use]
 pub fn grant_proof(product_name: &str, password: &Secret, dashboard: &str, proxy: &str) -> Secret {
     fleet_proof(product_name, password, &["grants", dashboard, proxy].map(str::to_owned))

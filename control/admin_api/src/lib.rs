@@ -75,7 +75,8 @@ pub use update_order::{OrderError, UpdateOrder};
 
 /// Reads JSON from a text.
 ///
-/// Most JSON arrives as bytes. With `serde_json::from_str`, the program would have the code for a type twice.
+/// Most JSON arrives as bytes. `serde_json::from_str` would make the compiler generate a second
+/// parser for each type, so this function uses the one for bytes, and keeps the program smaller.
 ///
 /// # Errors
 /// The text is not JSON of the expected form.

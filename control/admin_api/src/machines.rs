@@ -69,6 +69,7 @@ impl<'r> Machine<'r> {
     /// The machine with this name or IP address.
     #[must_use]
     pub fn new(report: &'r ProductReport, host: &str) -> Self {
+        // `machine_of` expects an address, so the host gets an arbitrary port.
         Self { report, name: machine_of(&format!("{host}:1")) }
     }
 
@@ -99,7 +100,8 @@ impl<'r> Machine<'r> {
         own.into_iter().map(|(_, server)| server.addr.as_str()).collect()
     }
 
-    /// The problem of a silent member of the coordinator on another machine. This machine may have a second one.
+    /// The text of the problem about a silent member of the coordinator on another machine. If this
+    /// machine has a member, too, stopping it could leave the coordinator without a majority.
     #[must_use]
     pub fn silent_member_elsewhere(&self) -> Option<&'r str> {
         let problems = self.report.details.iter();
@@ -203,13 +205,13 @@ impl<'r> Machine<'r> {
         }
         // Proxies with a lease need the coordinator, or most dashboards.
         if facts.has_leases
-            && !self.leaves_coordinator(facts)
+            && !self.coordinator_survives(facts)
             && observers.dashboards * 2 <= observers.dashboards_before
         {
             return Severity::Outage
                 .because("the proxies would stop serving without the coordinator");
         }
-        if observers.dashboards == 0 || !self.leaves_coordinator(facts) {
+        if observers.dashboards == 0 || !self.coordinator_survives(facts) {
             return Severity::Unknown
                 .because("no dashboard could change the product, or replace another server");
         }
@@ -231,7 +233,7 @@ impl<'r> Machine<'r> {
             obstacle
         } else if !self.other_observers().can_fail_over() {
             "too few dashboards and proxies would remain"
-        } else if !self.leaves_coordinator(facts) {
+        } else if !self.coordinator_survives(facts) {
             "too few members of the coordinator would remain"
         } else if !facts.has_leases && self.has_proxy() {
             "without a coordinator, a failover needs every proxy"
@@ -246,7 +248,7 @@ impl<'r> Machine<'r> {
     }
 
     /// Whether most members of the coordinator answer and run elsewhere. True without a coordinator.
-    fn leaves_coordinator(&self, facts: &SafetyFacts) -> bool {
+    fn coordinator_survives(&self, facts: &SafetyFacts) -> bool {
         let remains =
             |member: &&MemberReport| member.answers == Some(true) && !self.has(&member.addr);
         facts.members.is_empty()

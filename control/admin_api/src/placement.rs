@@ -16,8 +16,11 @@ pub const DISMISS_PATH: &str = "placement/dismiss/{xauth}";
 /// The path of the request that gives a proxy the scripts for which operators vouch.
 pub const VOUCHES_PATH: &str = "placement/vouches/{xauth}";
 
-/// Each request of this version has this header. A proxy with rules takes no slots from programs without it.
-/// Its value is 2 if the program also knows joins.
+/// The header by which a program says that it knows placement rules. Its value is 2 if the program
+/// also knows joins.
+///
+/// A program that does not know the rules would compute other slots for keys. So a proxy with rules
+/// accepts no slots from a request without this header.
 pub const KNOWS_RULES_HEADER: &str = "x-keyway-knows-placement";
 
 /// Why a proxy refuses requests about rules.

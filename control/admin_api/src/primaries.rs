@@ -13,7 +13,8 @@ pub struct PrimariesForm {
     /// The epoch of the leader, and a number that increases in this epoch. A proxy ignores older forms.
     #[serde(default)]
     pub number: (u64, u64),
-    /// After this time without a new form, the proxy uses every process. In milliseconds.
+    /// After this many milliseconds without a new form, the proxy stops checking `run_ids`, and
+    /// uses whichever process answers at the address of a primary.
     pub valid_for_ms: u64,
     /// The last addresses of the primaries and replicas that have a name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -107,10 +107,11 @@ impl ProductReport {
     /// Whether a replica follows its primary and has its keys. With durable writes, it must be in the in-sync set.
     #[must_use]
     pub fn is_synchronized(&self, replica: &ServerReport) -> bool {
-        let has_set = |group: &GroupReport| !self.durability.is_off() && !group.slots.is_empty();
+        let has_in_sync_set =
+            |group: &GroupReport| !self.durability.is_off() && !group.slots.is_empty();
         replica.lag.is_some()
             && (self.in_sync.contains(&replica.addr)
-                || !self.group_of(&replica.addr).is_some_and(has_set))
+                || !self.group_of(&replica.addr).is_some_and(has_in_sync_set))
     }
 
     /// All slots that migrate or wait for it, also for an earlier version.

@@ -107,12 +107,17 @@ impl ReadinessReport {
         self.commands.iter().any(|command| command.is_script)
     }
 
-    /// Adds what the recorded requests show under the proxy's placement rules. The records outlast the counts
-    /// of `commands`. `splits` says whether the proxy splits transactions.
-    pub fn add_records(&mut self, usage: &KeyUsage, splits: bool) {
+    /// Adds what the recorded requests show under the proxy's placement rules.
+    ///
+    /// `commands` only counts since the start of the proxy, while the records in `usage` can be
+    /// older. So the records fill in what `commands` lacks. `splits_transactions` says whether the
+    /// proxy splits transactions whose keys are in several slots.
+    pub fn add_records(&mut self, usage: &KeyUsage, splits_transactions: bool) {
         let placement = Placement::new(KeySpace::Codis, &self.placement.rules);
+        // A link is a record of keys that were used together. These links have keys that the rules
+        // can put into different slots.
         let apart = Vec::from_iter(usage.links.iter().filter(|link| {
-            !(splits && link.kind == UseKind::Splittable) && link.is_apart(&placement)
+            !(splits_transactions && link.kind == UseKind::Splittable) && link.is_apart(&placement)
         }));
         self.straying_script = apart
             .iter()
@@ -131,6 +136,8 @@ impl ReadinessReport {
             is_script,
             ..UnreadyCommand::default()
         };
+        // The records are only used if `commands` lists nothing but scripts, so that no request is
+        // counted twice.
         if self.only_server.is_some() && self.commands.iter().all(|command| command.is_script) {
             let refused = apart.iter().filter(|link| link.kind != UseKind::Undeclared);
             self.commands.extend(joined_commands(
@@ -152,6 +159,7 @@ impl ReadinessReport {
     /// A request failed, or the proxy has no such report.
     pub async fn read(proxy: &AuthenticatedClient) -> Result<Self, ApiError> {
         let mut report: Self = parse(&proxy.page(READINESS_PATH, &[]).await?)?;
+        // A report without `databases` is from an earlier version, which lists no scripts.
         if report.databases.is_none() {
             let stats: Stats = parse(&proxy.get("stats/{xauth}/1").await?)?;
             let called = stats.ops.cmd.into_iter().map(|ops| UnreadyCommand {

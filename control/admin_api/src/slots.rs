@@ -159,6 +159,7 @@ impl SlotForm {
             replica_groups: replicas.collect::<Result<_, _>>()?,
             is_locked: self.locked,
             forward_method: self.forward_method,
+            // This flag and the next one have no field in the JSON form.
             is_switched: false,
             has_lease: false,
         };

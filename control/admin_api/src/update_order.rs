@@ -41,13 +41,17 @@ impl UpdateOrder {
         Ok(())
     }
 
-    /// Checks that an update which was noted before is still the newest one.
+    /// Checks that an update which was noted before is still the newest one. A handler that has
+    /// waited since [`note`](Self::note) needs this, because a newer update may have arrived
+    /// meanwhile.
     ///
     /// # Errors
     /// The number is invalid, or is not that of the newest update.
     pub fn check(&self, text: &str) -> Result<(), OrderError> {
-        let is_newest = parse(text)? == *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if is_newest { Ok(()) } else { Err(OrderError::Late) }
+        let number = parse(text)?;
+        let newest = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        debug_assert!(number <= newest, "a slot update must be noted before it is checked");
+        if number == newest { Ok(()) } else { Err(OrderError::Late) }
     }
 }
 

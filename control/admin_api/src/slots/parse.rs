@@ -217,6 +217,7 @@ fn check_file_slot(slot: &SlotForm) -> Result<(), InvalidSlot> {
     }
     let named = [&slot.backend_addr, &slot.migrate_from];
     let primaries = named.into_iter().filter(|addr| !addr.is_empty());
+    // An address that begins with `/` is the path of a Unix socket, and has no host to check.
     for text in primaries.chain(replicas).filter(|text| !text.starts_with('/')) {
         config::check_server(text)
             .map_err(|error| InvalidSlot::Address { reason: error.to_string() })?;

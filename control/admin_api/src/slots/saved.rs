@@ -33,6 +33,8 @@ impl<'a> Head<'a> {
     /// The array of slots at the same line and column as in `text`, for the positions of errors.
     pub(super) fn slots_in(&self, text: &str) -> Option<String> {
         let slots = self.slots?.get();
+        // `slots` borrows from `text`, so the distance of the pointers is its offset. Everything
+        // before it becomes spaces and line breaks, which the parser skips but counts.
         let start = slots.as_ptr().addr().checked_sub(text.as_ptr().addr())?;
         let before = text.bytes().take(start).map(|byte| if byte == b'\n' { '\n' } else { ' ' });
         Some(before.chain(slots.chars()).collect())

@@ -77,6 +77,7 @@ impl<'de> Visitor<'de> for Keys {
                 "migrate_allows_eviction" => slot.migrate_allows_eviction = map.next_value()?,
                 "refuse_cycle" => slot.refuse_cycle = map.next_value()?,
                 "forward_method" => slot.forward_method = map.next_value()?,
+                // `key` is one of `KEYS`, so only `replica_groups` remains.
                 _ => slot.replica_groups = map.next_value()?,
             }
         }
