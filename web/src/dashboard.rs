@@ -113,8 +113,10 @@ pub struct DashboardAdmin {
 }
 
 impl DashboardAdmin {
-    /// Whether the readers of this dashboard may see the names of keys. The proxies only show the names to
-    /// callers that have their password.
+    /// Whether the readers of this dashboard may see the names of keys.
+    ///
+    /// The proxies only show the names to callers that have their password. The dashboard has it,
+    /// so a dashboard without users would show everyone what the proxies protect.
     fn shows_keys(&self) -> bool {
         !self.users.is_empty() || self.secrets.are_proxies_open()
     }
@@ -192,7 +194,8 @@ pub fn serve_dashboard(
         app.app_data(web::Data::new(questioners));
         let own_site = OwnSite { hosts: hosts.clone(), log: admin.log.clone() };
         app.app_data(web::Data::new(admin.clone())).app_data(web::Data::new(own_site));
-        // These requests have a proof instead of a user.
+        // Requests about grants prove that they have the password of the proxies, and have no user.
+        // So this route is outside the scope that checks users.
         app.service(web::resource(GRANTS_PATH).get(grants::report).put(grants::extend));
         app.service(web::scope("").wrap(from_fn(access::check)).configure(routes));
     })

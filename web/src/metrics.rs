@@ -62,6 +62,7 @@ pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Respo
     let total = current_stats(&admin, Flags::default()).await?.ops.qps;
     let rate_min = u32::try_from(total / HOT_KEY_DIVISOR).unwrap_or(u32::MAX).max(HOT_KEY_RATE_MIN);
     view.hot_keys.retain(|hot| hot.requests_per_second >= f64::from(rate_min));
+    // A reader that may not see keys gets aliases. With `hide`, the names are replaced already.
     if admin.shared.settings.config.key_names != KeyNames::Hide && !may_see_keys(&request, &admin) {
         for hot in &mut view.hot_keys {
             hot.key = admin.identity.aliases.of(&hot.key);

@@ -109,7 +109,8 @@ impl ServicesServer {
     /// Leaves new connections to another process with the same socket, and stops the server.
     pub async fn hand_over(self) {
         let _ = timeout(STOP_TIMEOUT, self.server.pause()).await;
-        // Stopping closes all connections whose request has not been read yet.
+        // Stopping closes all connections whose request has not been read yet. So the connections
+        // that were just accepted get some time to send theirs.
         sleep(HANDOVER_DELAY).await;
         self.stop().await;
     }
@@ -137,6 +138,7 @@ impl State {
     /// Whether the request has one of these secrets, as `Authorization: Bearer ...`.
     fn has_secret(request: &HttpRequest, secrets: &[&Secret]) -> bool {
         let Some(given) = authorization(request, "bearer") else { return false };
+        // `count` compares all secrets, so the time does not show which one matches.
         let is_right =
             || secrets.iter().filter(|secret| secret.matches(given.as_bytes())).count() > 0;
         guess(request, is_right) == Some(true)
@@ -225,7 +227,8 @@ async fn shut_down(request: HttpRequest, state: StateData) -> HttpResponse {
         let body = serde_json::json!({ "msg": text });
         HttpResponse::build(status).content_type(JSON).body(body.to_string())
     };
-    // Browsers always send this header with a POST request.
+    // Browsers always send `Origin` with a POST request. Refusing it keeps web pages from stopping
+    // the process through the browser of an operator.
     if request.headers().contains_key(ORIGIN) {
         return answer(StatusCode::FORBIDDEN, "requests from web pages are refused");
     }

@@ -56,7 +56,7 @@ pub(super) async fn check(
     next: Next<impl MessageBody + 'static>,
 ) -> Result<ServiceResponse<BoxBody>, actix_web::Error> {
     let admin = request.app_data::<web::Data<DashboardAdmin>>().cloned();
-    if let Some(admin) = admin.filter(|admin| !is_open(request.request(), admin)) {
+    if let Some(admin) = admin.filter(|admin| !needs_no_user(request.request(), admin)) {
         let Some(user) = signed_in(request.request(), &admin).await else {
             // Browsers and `keyway admin` first ask without a login. Such a request is not an attempt to sign
             // in.
@@ -78,7 +78,8 @@ pub(super) async fn check(
         {
             let refusal = Refusal::new(format!("the user `{}` may only read", user.name));
             log_refusal(request.request(), &admin.log, "change", &refusal);
-            // The audit log shows what was requested.
+            // Parsing the order notes it for the audit log, which then shows what the viewer has
+            // requested. The result is not needed.
             let body = request.extract::<web::Payload>().await?;
             let body = read(request.request(), body).await;
             let _ = body.and_then(|body| super::orders::parse(request.request(), &body));
@@ -97,7 +98,7 @@ pub(super) fn role_of(request: &HttpRequest, admin: &DashboardAdmin) -> Option<U
 }
 
 /// Whether a request needs no user.
-fn is_open(request: &HttpRequest, admin: &DashboardAdmin) -> bool {
+fn needs_no_user(request: &HttpRequest, admin: &DashboardAdmin) -> bool {
     let path = request.path();
     admin.users.is_empty()
         || OPEN_PATHS.contains(&path)

@@ -151,7 +151,7 @@ async fn put(request: HttpRequest, admin: Data<DashboardAdmin>, body: Payload) -
     if let Request::Order(order) = &order {
         audit::note_parsed(&request, order);
     }
-    check(&admin, xauth)?;
+    check_given_xauth(&admin, xauth)?;
     if let Some(response) = pass_on(&request, &admin, body.to_vec()).await? {
         return Ok(response);
     }
@@ -161,7 +161,8 @@ async fn put(request: HttpRequest, admin: Data<DashboardAdmin>, body: Payload) -
             info!(admin.log, "reading the product again"; "user" => user(&request));
             let begun = admin.dashboard.send(Reload).await;
             begun.map_err(|_| Refusal::new("the dashboard is stopping"))?;
-            // Waits for the reload. An election may take longer.
+            // The answer is not needed: the question only waits for the reload. If an election is
+            // necessary, the response may be sent before it has ended.
             let _ = admin.overview().await;
         }
         Request::ShutDown => {
@@ -175,11 +176,13 @@ async fn put(request: HttpRequest, admin: Data<DashboardAdmin>, body: Payload) -
 /// Executes an order, without a confirmation.
 async fn execute(request: &HttpRequest, admin: &DashboardAdmin, mut order: Order) -> Response {
     if let Order::MigrateSome { source, target, count, .. } = &mut order {
-        // For Codis, the number is an upper limit.
+        // For Codis, the number is an upper limit, so it is reduced to the slots that can move.
         let movable = admin.overview().await?.product.movable_slots(*source, *target);
         *count = movable.map_err(|refusal| Refusal::new(refusal.to_string()))?.min(*count);
     }
     let advice = confirmation::advice(&order, &admin.model.admin_addr);
+    // `orders::run` would honor `confirm=true`. The API of Codis may be open without a user, and
+    // cannot confirm anything, so the parameter is refused here.
     if request.query_string().split('&').any(|pair| pair.starts_with("confirm=")) {
         return Err(Refusal::new(advice));
     }
@@ -310,6 +313,8 @@ fn slots_order<'p>(parts: &[&'p str], body: &[u8]) -> Parsed<'p> {
         ["action", "interval", xauth, pause] => {
             let pause: i64 = pause.parse().map_err(|_| Refusal::new("invalid usec"))?;
             let pause = pause.clamp(0, PAUSE_MICROS_MAX).unsigned_abs();
+            // Codis pauses between commands, and Keyway limits keys per second. No pause becomes
+            // the rate 0, which means no limit.
             let rate = (KEYS_PER_COMMAND * MICROS_PER_SECOND).checked_div(pause).unwrap_or(0);
             (*xauth, Order::LimitMigrations { keys_per_second: rate, bytes_per_second: 0 })
         }
@@ -318,6 +323,7 @@ fn slots_order<'p>(parts: &[&'p str], body: &[u8]) -> Parsed<'p> {
         }
         ["assign", xauth] => (*xauth, Order::Assign { slots: assignments(body)? }),
         ["assign", xauth, "offline"] => {
+            // The group 0 stands for no group, so these slots become offline.
             let slots = assignments(body)?.into_iter().map(|(slot, _)| (slot, 0)).collect();
             (*xauth, Order::Assign { slots })
         }
@@ -353,10 +359,10 @@ fn flag(name: &str, text: &str) -> Result<bool, Refusal> {
 }
 
 fn check_xauth(request: &HttpRequest, admin: &DashboardAdmin) -> Result<(), Refusal> {
-    check(admin, request.match_info().get("xauth").unwrap_or_default())
+    check_given_xauth(admin, request.match_info().get("xauth").unwrap_or_default())
 }
 
-fn check(admin: &DashboardAdmin, given: &str) -> Result<(), Refusal> {
+fn check_given_xauth(admin: &DashboardAdmin, given: &str) -> Result<(), Refusal> {
     if dashboard_xauth(&admin.model.product_name).matches(given.as_bytes()) {
         Ok(())
     } else {

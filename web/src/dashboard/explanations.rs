@@ -49,6 +49,7 @@ pub(super) fn file() -> File {
 /// A text of the table as HTML.
 fn with_code(text: &str) -> String {
     let text = text.replace('&', "&amp;").replace('<', "&lt;");
+    // Every second part is between backticks, and becomes code.
     let parts = text.split('`').zip([("", ""), ("<code>", "</code>")].into_iter().cycle());
     parts.flat_map(|(part, (start, end))| [start, part, end]).collect()
 }

@@ -14,7 +14,8 @@ use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 use crate::shared::security::{guess, header};
 
-/// The dashboard keeps tokens in memory. The tokens of proxies have 32 bytes.
+/// The dashboard keeps each token of a request in memory, so their length is limited. Real tokens
+/// of proxies have 32 bytes.
 const TOKEN_BYTES_MAX: usize = 256;
 
 /// `PUT`: extends the lease.

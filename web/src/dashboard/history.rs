@@ -84,7 +84,8 @@ fn readings(overview: &ProductOverview) -> Readings {
             seen: observed.seen,
             requests: ops.total,
             requests_per_second: ops.qps,
-            // Keyway counts failed requests as error replies, too. A codis-proxy counts them separately.
+            // Keyway counts failed requests as error replies, too, so a sum would count them twice.
+            // A codis-proxy counts them separately, and the larger number is a lower bound for it.
             errors: Some(ops.redis.errors.max(ops.fails)),
         })
     });

@@ -31,8 +31,11 @@ const PASSED_ON: &str = "Keyway-Passed-On";
 /// The maximum length of a name in the header [`PASSED_ON`].
 const PASSED_ON_NAME_MAX: usize = 64;
 
-/// The response of the leader, if another dashboard leads. `None`: this dashboard has to respond. Without
-/// contact with the coordinator, the last leader still knows the last state.
+/// Sends a request to the leader, if another dashboard leads, and returns its response. `None`:
+/// this dashboard has to respond.
+///
+/// Without contact with the coordinator, no leader is known. A GET request then goes to the last
+/// leader, because only that dashboard has the last state of the product.
 pub(super) async fn pass_on(
     request: &HttpRequest,
     admin: &DashboardAdmin,

@@ -31,11 +31,11 @@ pub(super) async fn page(
         return Ok(response);
     }
     let measured = ask(&admin, QueryMemory(selection.group)).await?;
-    Ok(reply::compact_json(&measured.map(|measured| protected(&admin, measured))))
+    Ok(reply::compact_json(&measured.map(|measured| with_names_hidden(&admin, measured))))
 }
 
 /// Replaces the names that the proxies would not show to this reader.
-fn protected(admin: &DashboardAdmin, (mut report, names): Measured) -> MemoryReport {
+fn with_names_hidden(admin: &DashboardAdmin, (mut report, names): Measured) -> MemoryReport {
     let (names, reason) = match names {
         _ if !admin.shows_keys() => (
             KeyNames::Hide,
@@ -45,7 +45,7 @@ fn protected(admin: &DashboardAdmin, (mut report, names): Measured) -> MemoryRep
         Some(KeyNames::Show) => return report,
         Some(names) => (names, format!("`key_names` is `{names}`")),
     };
-    let password = admin.secrets.hash_password();
+    let password = admin.secrets.key_hash_password();
     let key_names = report.usage.largest.iter_mut().map(|key| &mut key.name);
     let prefix_names = report.usage.prefixes.iter_mut().map(|prefix| &mut prefix.name);
     for name in key_names.chain(prefix_names.filter(|name| !name.is_empty())) {

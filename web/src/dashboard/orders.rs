@@ -19,7 +19,8 @@ pub(super) async fn execute(
     body: Payload,
 ) -> Response {
     let body = read(&request, body).await?;
-    // A leader of a newer version may know more orders.
+    // A leader of a newer version may know more orders. So an order that does not parse is still
+    // passed on, and the error only counts if this dashboard has to execute it.
     let order = parse(&request, &body);
     if let Some(response) = pass_on(&request, &admin, body.to_vec()).await? {
         return Ok(response);

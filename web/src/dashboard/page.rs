@@ -6,7 +6,7 @@ use config::UserRole;
 
 use super::access::role_of;
 use super::{DashboardAdmin, explanations};
-use crate::shared::page::{File, JAVASCRIPT, answer_with, own_file, wants_html};
+use crate::shared::page::{File, JAVASCRIPT, answer_with, live_page_file, wants_html};
 use crate::shared::reply;
 
 const INDEX: File = File {
@@ -69,6 +69,7 @@ pub(super) async fn root(request: HttpRequest, admin: Data<DashboardAdmin>) -> H
     if role_of(&request, &admin) != Some(UserRole::Viewer) {
         return page;
     }
+    // A viewer gets the page without the buttons. `access.rs` refuses its changes in any case.
     page.set_body(INDEX.content.replacen(MAY_CHANGE, "", 1)).map_into_boxed_body()
 }
 
@@ -78,6 +79,6 @@ pub(super) async fn file(request: HttpRequest) -> HttpResponse {
     if name == explanations::NAME {
         return answer_with(&explanations::file());
     }
-    let found = FILES.iter().find(|file| file.name == name).or_else(|| own_file(name));
+    let found = FILES.iter().find(|file| file.name == name).or_else(|| live_page_file(name));
     found.map_or_else(reply::not_found, answer_with)
 }

@@ -45,6 +45,7 @@ pub fn check_hashes(users: &[User]) -> Result<(), String> {
 pub(super) struct Passwords {
     /// By user: a fast digest of its hash and its password.
     verified: RefCell<BTreeMap<String, Vec<u8>>>,
+    /// Lets only one request compute a hash at a time.
     turn: Semaphore,
 }
 
@@ -62,7 +63,8 @@ impl Passwords {
         may_try: impl Fn() -> bool,
     ) -> bool {
         let user = users.iter().find(|user| user.name == name);
-        // An unknown name takes as long as a known one.
+        // For an unknown name, the hash of another user is computed, and the result is discarded.
+        // Otherwise the time of the response would reveal which names exist.
         let Some(hashed) = user
             .or_else(|| users.iter().find(|user| user.has_hash()))
             .filter(|user| user.has_hash())
@@ -77,6 +79,8 @@ impl Passwords {
             return true;
         }
         let _turn = self.turn.acquire().await;
+        // While this request has waited, another one may have verified the same password, or used
+        // up the attempts of this address.
         if is_known() || !may_try() {
             return is_known();
         }

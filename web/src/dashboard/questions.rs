@@ -22,7 +22,8 @@ use crate::proxy::{find, hot_keys};
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 
-/// A proxy or a server that does not answer delays the leader by two seconds.
+/// Longer than the two seconds for which the leader waits for a proxy or a server that does not
+/// answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 const NO_NAMES: &str =

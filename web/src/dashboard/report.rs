@@ -42,7 +42,8 @@ pub(super) async fn page(request: HttpRequest, admin: Data<DashboardAdmin>) -> R
             text,
             ..ProblemReport::default()
         };
-        // Each remedy needs the coordinator.
+        // Remedies and choices are orders, which cannot run without the coordinator. So none is
+        // offered.
         let others = report.details.iter().map(|problem| ProblemReport {
             remedy: None,
             choices: Vec::new(),
@@ -104,6 +105,7 @@ pub(super) fn report(
     };
     let migrations = overview.migrations.iter().map(migration);
     let copies = || overview.migrations.iter().filter(|batch| batch.copy.is_some());
+    // A slot stays `Pending` while it is copied, but it does not wait then.
     let is_copied = |slot: &Slot| copies().any(|batch| batch.slots.binary_search(&slot.id).is_ok());
     let mut report = ProductReport {
         product_name: product_name.to_owned(),

@@ -41,7 +41,7 @@ impl AcceptedSecrets {
     }
 
     /// The password from which the proxies compute the hashes of keys.
-    pub(super) fn hash_password(&self) -> &str {
+    pub(super) fn key_hash_password(&self) -> &str {
         self.product_passwords.first().or(self.proxy_passwords.first()).map_or("", Secret::expose)
     }
 

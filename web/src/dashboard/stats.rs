@@ -18,7 +18,8 @@ pub(super) const KEYS_PER_COMMAND: u64 = 500;
 
 pub(super) const MICROS_PER_SECOND: u64 = 1_000_000;
 
-/// Before Redis 5, a server reports the time since 1970 as the downtime of its link after it has got another primary.
+/// A longer downtime is not real, and is shown as 0: before Redis 5, a server that has got another
+/// primary reports the time since 1970 as the downtime of its link.
 const DOWN_SECONDS_MAX: i64 = 1_000_000_000;
 
 const DOWN_SECONDS: &str = "master_link_down_since_seconds";
@@ -149,8 +150,9 @@ fn server_answers(overview: &ProductOverview) -> BTreeMap<&str, Answer<'_, Serve
             if is_changing(overview, group, replica) || is_parked(info) {
                 show_as_replica(info.to_mut(), &primary.addr);
             }
-            // `codis-ha` promotes the replica with the shortest downtime, and the promotion of a replica with
-            // older data would be refused.
+            // `codis-ha` promotes the replica with the shortest downtime, and the promotion of a
+            // replica with older data would be refused. So all replicas but the best one get -1,
+            // which Redis reports for a link that was never up.
             if best.is_some_and(|best| *best != replica.addr) && info.contains_key(DOWN_SECONDS) {
                 info.to_mut().insert(DOWN_SECONDS.to_owned(), "-1".to_owned());
             }

@@ -60,6 +60,8 @@ impl Family<'_> {
     /// Writes a histogram.
     pub(super) fn histogram(&mut self, labels: &[&str], latency: &Snapshot) {
         debug_assert_eq!(self.metric.kind, Kind::Histogram, "{}", self.metric.name);
+        // The bins of the snapshot end one microsecond below a power of two. The label shows the
+        // round number.
         let bounds = BOUNDS_LOG2.map(|log2| ((1 << log2) - 1, seconds(1 << log2)));
         let labels = self.named(labels);
         write_histogram(

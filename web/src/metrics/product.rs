@@ -237,6 +237,7 @@ fn failovers(text: &mut Exposition, product: &ProductReport) {
     for (group, failover) in &last {
         times.sample(&[&group.to_string()], failover.time);
     }
+    // An uncertain loss of 0 gets no sample, because it would read as "nothing was lost".
     last.retain(|_, failover| !failover.is_loss_unknown || failover.lost_bytes > 0);
     let mut losses = text.family(&FAILOVER_LOSS);
     for (group, failover) in &last {

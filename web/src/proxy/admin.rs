@@ -19,7 +19,7 @@ use crate::proxy::meter::MeterActor;
 use crate::proxy::registration::Registration;
 use crate::shared::reply::Refusal;
 
-/// The timeout for an actor. Dashboards wait for one second.
+/// The timeout for an actor. Dashboards wait for one second, so a refusal still reaches them.
 pub(crate) const ACTOR_TIMEOUT: Duration = Duration::from_millis(800);
 
 const NO_RESPONSE: &str =

@@ -29,6 +29,7 @@ pub(crate) async fn page(
     check_xauth(&request, &admin)?;
     let arrived = Instant::now();
     let mut last = last.0.lock().await;
+    // A measurement that has ended while this request waited for the lock is recent enough.
     if let Some((report, ended)) = &*last
         && *ended >= arrived
     {

@@ -98,19 +98,25 @@ pub(crate) async fn fill_slots(
     audit::note_parsed(&request, &forms);
     let changes = slots::assignments(&forms, key_space).map_err(refused)?;
     let announcement = before_fill(&request, &admin).await?;
+    // The subscriptions of clients must exist on a server before it gets slots. Otherwise, they
+    // would miss what another proxy already publishes there.
     let targets = announcement.iter().flat_map(|announcement| &announcement.targets);
     let targets = targets.filter_map(|addr| addr.parse().ok()).collect();
     admin.workers.subscribe_on(targets, &admin.log).await;
-    // ORDER: no other request runs between the check and the messages to the actor.
+    // ORDER: no other request runs between the check and the messages to the actor, so the actor
+    // gets the updates in the order of their numbers.
     if let Some(number) = request.headers().get(UPDATE_HEADER) {
         order.note(number.to_str().unwrap_or_default()).map_err(refused)?;
     }
-    let fill = FillSlots { changes, cut_off_after: time_in(&request, CUT_OFF_HEADER)? };
-    let give_up_after = time_in(&request, GIVE_UP_HEADER)?;
+    let fill = FillSlots { changes, cut_off_after: duration_in_header(&request, CUT_OFF_HEADER)? };
+    let give_up_after = duration_in_header(&request, GIVE_UP_HEADER)?;
+    // A cut-off means that a primary hangs and is being replaced. The note keeps WAIT from
+    // confirming writes that this primary may have lost.
     if fill.cut_off_after.is_some() {
         admin.shared.primary_losses.note();
     }
-    // The new slots must not be used with other placement rules, so the rules are set first.
+    // The new slots must not be used with other placement rules, so the rules are set first. If
+    // that had to wait, a newer update may have arrived meanwhile, so the number is checked again.
     let rules = announcement.as_ref().and_then(|announcement| announcement.placement.as_ref());
     if placement::follow(rules, Some(&fill), &admin).await?
         && let Some(number) = request.headers().get(UPDATE_HEADER)
@@ -122,6 +128,8 @@ pub(crate) async fn fill_slots(
     // INVARIANT I-7: the old process of a hot restart also uses the new in-sync sets, or else the actor ends
     // that process.
     let are_sets_shared = async || !has_new_sets || in_sync.update_predecessor().await;
+    // An update without slots may only carry in-sync sets. It needs the actor only if the old
+    // process has not confirmed them.
     if fill.changes.is_empty() && are_sets_shared().await {
         if has_new_sets {
             in_sync.settle(&sets);
@@ -129,6 +137,9 @@ pub(crate) async fn fill_slots(
         return after_fill(announcement, &admin).await;
     }
     let filled = async {
+        // All three messages assign the slots. `BeginMigration` also refuses a cycle of servers.
+        // `UpdateSlots`, for a dashboard of Keyway, does not wait for slots that stay the same.
+        // `FillSlots` is the plain update, which may have a cut-off.
         if forms.iter().any(|form| form.refuse_cycle) {
             admin.topology.send(BeginMigration(fill)).timeout(FILL_TIMEOUT).await
         } else if announcement.is_some() && fill.cut_off_after.is_none() {
@@ -152,7 +163,7 @@ pub(crate) async fn fill_slots(
 }
 
 /// The time in a header with milliseconds.
-fn time_in(request: &HttpRequest, header: &str) -> Result<Option<Duration>, Refusal> {
+fn duration_in_header(request: &HttpRequest, header: &str) -> Result<Option<Duration>, Refusal> {
     let Some(value) = request.headers().get(header) else { return Ok(None) };
     let limit = value.to_str().ok().and_then(|text| text.parse().ok()).map(Duration::from_millis);
     let limit = limit.ok_or_else(|| Refusal::new(format!("invalid header `{header}`")))?;
@@ -236,7 +247,8 @@ struct SentinelsForm {
 /// Parses the body of `PUT sentinels`.
 fn sentinels(body: &[u8]) -> Result<Vec<BackendAddr>, Refusal> {
     let wrong = |error| invalid("body", &error);
-    // Like Codis, ignore the case of keys. A struct would also accept an array.
+    // Like Codis, ignore the case of keys. Parsing a map first also refuses an array, which serde
+    // would accept for a struct.
     let fields: Map<String, Value> = serde_json::from_slice(body).map_err(wrong)?;
     let fields = fields.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value)).collect();
     let form: SentinelsForm = serde_json::from_value(Value::Object(fields)).map_err(wrong)?;

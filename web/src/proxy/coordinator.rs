@@ -120,7 +120,8 @@ pub(crate) fn topology(admin: &Admin) -> Topology {
     admin.shared.settings.config.topology
 }
 
-/// Refuses slot updates if the slots come from a coordinator: other proxies would use other servers.
+/// Refuses slot updates if the slots come from a coordinator. Such an update would only change this
+/// proxy, which would then use other servers than the other proxies.
 pub(crate) fn check_source_of_slots(admin: &Admin) -> Result<(), Refusal> {
     let topology = topology(admin);
     if !topology.is_in_coordinator() {

@@ -242,13 +242,15 @@ fn info_of(admin: &Admin) -> ProxyForm {
 fn by_first_word(commands: Vec<Command>) -> BTreeMap<String, CommandCounts> {
     let mut sums = BTreeMap::<String, CommandCounts>::new();
     for Command { name, counts } in commands {
+        // A subcommand has a name such as `client|list`.
         let word = name.split('|').next().unwrap_or_default().to_ascii_uppercase();
         sums.entry(word).or_default().add(counts);
     }
     sums
 }
 
-/// The number of requests in each range. Latencies at a bound have an error of up to 25 %.
+/// The number of requests in each range. The bins of the histogram do not end at these bounds, so a
+/// request that is up to 25 % faster than a bound may be counted in the next range.
 fn ranges(latency: &Snapshot) -> Vec<(&'static str, u64)> {
     let up_to = |bound_us: u64| {
         let within = latency.cumulative().take_while(|(upper_us, _)| *upper_us <= bound_us);

@@ -31,14 +31,14 @@ pub(crate) fn shown(key: &[u8]) -> String {
 /// The key in a query. `web::Query` would replace bytes that are not UTF-8, and so change the slot.
 fn key_in(query: &str) -> Option<Vec<u8>> {
     query.split('&').find_map(|pair| match pair.split_once('=')? {
-        ("key", text) => Some(without_escapes(text.as_bytes())),
+        ("key", text) => Some(url_decoded(text.as_bytes())),
         ("hex", digits) => digits.as_bytes().chunks(2).map(byte_of).collect(),
         _ => None,
     })
 }
 
 /// Decodes the value of a URL parameter.
-fn without_escapes(mut text: &[u8]) -> Vec<u8> {
+fn url_decoded(mut text: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());
     while let Some((&first, rest)) = text.split_first() {
         let (byte, rest) = if first == b'%'

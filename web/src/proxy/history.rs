@@ -136,6 +136,7 @@ fn point(unix_s: u64, view: &View, last: &Totals, now: &Totals) -> Point {
     let in_backends = now.backend_latency.since(&last.backend_latency);
     let quantile = |per_mille| {
         let whole = latency.quantile_us(per_mille);
+        // The two histograms are separate, but a part must not be shown as longer than the whole.
         (in_backends.quantile_us(per_mille).min(whole), whole)
     };
     Point {
@@ -144,6 +145,7 @@ fn point(unix_s: u64, view: &View, last: &Totals, now: &Totals) -> Point {
         errors_per_second: rate(now.errors, last.errors),
         clients: view.overview.clients,
         resident_bytes: view.overview.resident_bytes,
+        // One percent of a core is 1e7 nanoseconds per second.
         processor_percent: rate(now.processor_ns, last.processor_ns) / 1e7,
         latency_us: (latency.count() > 0).then(|| PERCENTILES.map(quantile)),
     }
@@ -157,7 +159,8 @@ impl Actor for HistoryActor {
             let admin = actor.admin.clone();
             let view = async move { View::now(&admin).await };
             ctx.spawn(view.into_actor(actor).map(|view, actor, _| {
-                // If the proxy is too busy, the next period is longer.
+                // If an actor does not answer in time, no point is added. The next point then
+                // covers both periods.
                 if let Ok(view) = view {
                     actor.add(&view);
                 }

@@ -77,6 +77,8 @@ impl Identity {
 
 fn token(config: &Config, data: SocketAddr, admin: SocketAddr) -> String {
     let product = &config.product_name;
+    // `machine_id` replaces the hardware addresses, and only the ports of the listeners count. So
+    // the token stays the same if the machine gets other addresses.
     if !config.machine_id.is_empty() {
         let [data, admin] = [data, admin].map(|addr| addr.port().to_string());
         return auth::proxy_token(std::slice::from_ref(&config.machine_id), product, &data, &admin);

@@ -17,6 +17,7 @@ pub(crate) struct KeyAliases(RandomState);
 
 impl KeyAliases {
     pub(crate) fn of(&self, name: &str) -> String {
+        // The shift leaves 48 bits, which are 12 digits, as in the hashes of `replaced`.
         format!("#{:012x}", self.0.hash_one(name) >> 16)
     }
 }

@@ -1,6 +1,7 @@
 //! `PUT /api/proxy/lease/{xauth}`: a dashboard decides whether this proxy needs a lease.
 //!
-//! The dashboard repeats the order for a lease, so the task of the lease logs its changes.
+//! The dashboard repeats the order for a lease, so this route does not log each one. The task that
+//! holds the lease logs its changes instead.
 //!
 //! Bounds: [`LEASE_TIMEOUT`] until the proxy has the lease.
 

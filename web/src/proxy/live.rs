@@ -181,6 +181,7 @@ fn move_line(report: MoveReport) -> MoveLine {
     }
 }
 
+/// Turns the cumulative counts of a histogram into the count of each bin, without empty bins.
 fn bins(snapshot: &Snapshot) -> Bins {
     let up_to = snapshot.cumulative();
     let counts = up_to.scan(0, |before, (bound, up_to)| {

@@ -37,9 +37,11 @@ pub(crate) async fn change(request: HttpRequest, admin: AdminData, body: Payload
     let unknown = || Refusal::new(format!("unknown lock request `{name}`"));
     let order = LockOrder::of_name(name).ok_or_else(unknown)?;
     let lock: LockForm = read_json(&request, body).await?;
-    // This proxy will authenticate itself at the participants.
+    // This proxy will send xauths to the addresses of the participants, so the caller has to prove
+    // that it has the password.
     check_fleet_proof(&request, &admin, &lock.participants)?;
-    let change = checked(order, &lock, admin.shared.commands.key_space())?;
+    let change = parse_change(order, &lock, admin.shared.commands.key_space())?;
+    // The subscriptions of clients must exist on the targets before these get the slots.
     if order == LockOrder::Lock {
         let targets = change.migrating.iter().filter_map(|(_, slot)| slot.primary.clone());
         admin.workers.subscribe_on(Vec::from_iter(BTreeSet::from_iter(targets)), &admin.log).await;
@@ -56,7 +58,8 @@ pub(crate) async fn change(request: HttpRequest, admin: AdminData, body: Payload
         changed.map_err(|_| Refusal::unfinished("timed out because of other slot updates"))?;
     let state = changed.map_err(|error| not_filled(&error))?.lock;
     if !state.holds_requests() {
-        // If this fails, the lease expires.
+        // The lock has ended, so its lease is not needed any more. If this message fails, the lease
+        // expires by itself.
         let _ = mover.send(EndLock(id)).timeout(ACTOR_TIMEOUT).await;
     }
     Ok(reply::json(&state.name()))
@@ -70,7 +73,11 @@ pub(crate) async fn renew(request: HttpRequest, admin: AdminData) -> Response {
     Ok(reply::ok())
 }
 
-fn checked(order: LockOrder, lock: &LockForm, key_space: KeySpace) -> Result<LockChange, Refusal> {
+fn parse_change(
+    order: LockOrder,
+    lock: &LockForm,
+    key_space: KeySpace,
+) -> Result<LockChange, Refusal> {
     let migrating = slots::assignments(&lock.slots, key_space);
     let migrating = migrating.map_err(|error| Refusal::new(error.to_string()))?;
     let has_valid_id = (1..=ID_BYTES_MAX).contains(&lock.id.len());

@@ -66,7 +66,8 @@ impl Counts {
         let errors = sum(|counters| &counters.backend_errors_total)
             + sum(|counters| &counters.rejected_total);
         Self {
-            // Read before the commands, so that `requests` minus their sum is never too large.
+            // `requests` minus the sum of the commands is reported as unknown commands. The workers
+            // count meanwhile, so `requests` is read first, and that difference is never too large.
             requests: sum(|counters| &counters.requests_total),
             fails: fails + sum(|counters| &counters.limit_closes_total),
             errors: failures + errors,
@@ -160,7 +161,8 @@ impl MeterActor {
                 qps: self.qps,
                 cmd: if flags.has_commands() { self.commands(&counts) } else { Vec::new() },
             },
-            // New clients are in `alive` before they are in `total`.
+            // A new client is counted in `alive` before it is in `total`, and `max` keeps `total`
+            // from being the smaller number.
             sessions: Sessions {
                 total: since(counts.sessions, self.baseline.sessions).max(alive),
                 alive,
@@ -227,7 +229,8 @@ impl Handler<ResetStats> for MeterActor {
 
     fn handle(&mut self, _: ResetStats, _ctx: &mut Self::Context) {
         self.baseline = Counts::read(&self.shared);
-        // Connected clients are part of the new count.
+        // The clients that are connected now count in the new total, so they are taken out of the
+        // baseline.
         let alive = self.shared.clients() as u64;
         self.baseline.sessions = self.baseline.sessions.saturating_sub(alive);
     }

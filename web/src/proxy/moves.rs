@@ -71,7 +71,8 @@ pub(crate) async fn adopt(request: HttpRequest, admin: AdminData, body: Payload)
 pub(crate) async fn include(request: HttpRequest, admin: AdminData) -> Response {
     accept_for_slots(&request, &admin, "slots/include")?;
     let addr = admin_addr(&request)?;
-    // This proxy will send its password to that address.
+    // This proxy will send an xauth to that address, so the caller has to prove that it has the
+    // password.
     check_fleet_proof(&request, &admin, std::slice::from_ref(&addr))?;
     let included = mover(&admin)?.send(IncludeProxy(addr)).timeout(FILL_TIMEOUT).await;
     let included = included.map_err(no_result)?;

@@ -20,8 +20,8 @@ use crate::proxy::admin::Admin;
 const PERIOD: Duration = Duration::from_secs(1);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The rounds in a row after which a proxy counts as cut off. Proxies notice the failure and the return of a
-/// server some seconds apart.
+/// The rounds in a row after which a proxy counts as cut off. Proxies notice the failure and the
+/// return of a server some seconds apart, so a shorter difference says nothing about this proxy.
 const ROUNDS_MIN: u32 = 4;
 
 /// The part of `/readyz` that only proxies with durable writes have.
@@ -37,6 +37,7 @@ pub async fn compare_with_peers(admin: Admin) {
     let http = HttpClient::new(ANSWER_TIMEOUT);
     let mut rounds = 0;
     loop {
+        // `None`, which means no durable writes, is less than `Some(0)`.
         let is_worse_than_peer = in_sync.unconfirmed_groups() > Some(0)
             && can_any_confirm(&http, in_sync.form().peers).await;
         rounds = if is_worse_than_peer { ROUNDS_MIN.min(rounds + 1) } else { 0 };

@@ -52,7 +52,7 @@ fn separated_links<'u>(admin: &Admin, usage: &'u KeyUsage) -> Vec<&'u KeyLink> {
 
 /// `PUT placement`: a step of the change that a proxy runs. This step does not look at the keys.
 pub(crate) async fn set(request: HttpRequest, admin: AdminData, body: Payload) -> Response {
-    let rules = accepted(&request, &admin, body, "placement").await?;
+    let rules = accept_and_parse(&request, &admin, body, "placement").await?;
     let set = admin
         .topology
         .send(SetRules { rules, is_from_dashboard: false, next_fill: None })
@@ -63,7 +63,8 @@ pub(crate) async fn set(request: HttpRequest, admin: AdminData, body: Payload) -
 
 /// `POST placement/change`: changes the rules of this proxy and others, and returns them.
 pub(crate) async fn change(request: HttpRequest, admin: AdminData, body: Payload) -> Response {
-    let form: PlacementRequest = accepted(&request, &admin, body, "placement/change").await?;
+    let form: PlacementRequest =
+        accept_and_parse(&request, &admin, body, "placement/change").await?;
     check_fleet_proof(&request, &admin, &form.proxies)?;
     let changed = mover(&admin)?.send(ChangeRules(form)).timeout(FILL_TIMEOUT).await;
     Ok(reply::json(&changed.map_err(|_| Refusal::unfinished(TOO_SLOW))?.map_err(refused)?))
@@ -71,7 +72,7 @@ pub(crate) async fn change(request: HttpRequest, admin: AdminData, body: Payload
 
 /// `POST placement/plan`: what a change of the rules would do.
 pub(crate) async fn plan(request: HttpRequest, admin: AdminData, body: Payload) -> Response {
-    let form: PlacementRequest = accepted(&request, &admin, body, "placement/plan").await?;
+    let form: PlacementRequest = accept_and_parse(&request, &admin, body, "placement/plan").await?;
     check_fleet_proof(&request, &admin, &form.proxies)?;
     let plan = mover(&admin)?.send(PlanRules(form)).timeout(FILL_TIMEOUT).await;
     Ok(reply::json(&plan.map_err(|_| Refusal::new(TOO_SLOW))?.map_err(refused)?))
@@ -79,7 +80,8 @@ pub(crate) async fn plan(request: HttpRequest, admin: AdminData, body: Payload) 
 
 /// `POST placement/suggest`: what the clients of this proxy and others need.
 pub(crate) async fn suggest(request: HttpRequest, admin: AdminData, body: Payload) -> Response {
-    let form: PlacementRequest = accepted(&request, &admin, body, "placement/suggest").await?;
+    let form: PlacementRequest =
+        accept_and_parse(&request, &admin, body, "placement/suggest").await?;
     check_fleet_proof(&request, &admin, &form.proxies)?;
     let advice = mover(&admin)?.send(SuggestRules(form)).timeout(FILL_TIMEOUT).await;
     Ok(reply::json(&advice.map_err(|_| Refusal::new(TOO_SLOW))?.map_err(refused)?))
@@ -99,7 +101,9 @@ pub(crate) async fn vouch(request: HttpRequest, admin: AdminData, body: Payload)
     Ok(reply::ok())
 }
 
-async fn accepted<T: DeserializeOwned + Serialize>(
+/// Checks that the caller may send a request about rules, and that this proxy manages its own
+/// slots. Returns the parsed body.
+async fn accept_and_parse<T: DeserializeOwned + Serialize>(
     request: &HttpRequest,
     admin: &Admin,
     body: Payload,
@@ -116,10 +120,12 @@ async fn accepted<T: DeserializeOwned + Serialize>(
     read_json(request, body).await
 }
 
-/// Refuses slots from a program that knows no rules: it would migrate the wrong keys.
+/// Refuses slots from a program that does not know the rules of this proxy. It would compute other
+/// slots for keys, and so migrate the wrong ones.
 pub(crate) fn check_sender(request: &HttpRequest, admin: &Admin) -> Result<(), Refusal> {
     let rules = admin.shared.placement.rules();
     let known_level = request.headers().get(KNOWS_RULES_HEADER);
+    // A sender with the header knows plain rules. Only the value 2 says that it knows joins.
     let sender_knows_rules = known_level.is_some_and(|level| level == "2" || !rules.has_joins());
     if rules.is_empty() || sender_knows_rules {
         return Ok(());
@@ -137,6 +143,7 @@ pub(crate) async fn follow(
     next_fill: Option<&FillSlots>,
     admin: &Admin,
 ) -> Result<bool, Refusal> {
+    // `request` notes the rules, and returns true if they are in effect already.
     let Some(rules) = rules.filter(|rules| !admin.shared.placement.request(rules)) else {
         return Ok(false);
     };

@@ -2,6 +2,9 @@
 //!
 //! The dashboard repeats the request every few seconds, so only changes are logged.
 //!
+//! The proxy keeps the request as an *expectation*: the run id that each primary must have, and its
+//! *hold*, the time for which requests wait for a failover if that primary is lost.
+//!
 //! Bounds: an expectation lasts for at most [`VALID_MAX`], and a hold for [`HOLD_MS_MAX`].
 
 use std::collections::BTreeMap;

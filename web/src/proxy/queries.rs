@@ -123,10 +123,10 @@ pub(crate) async fn readyz(request: HttpRequest, admin: AdminData) -> Response {
         servers,
         member: member.map(|report| Member::of(&report, lifecycle.has_started())),
     };
-    let has_reason = readiness.member.as_ref().is_some_and(|member| member.reason.is_some());
-    let is_served = readiness.slots_offline == 0 && readiness.slots_locked == 0;
+    let is_out_of_service = readiness.member.as_ref().is_some_and(|member| member.reason.is_some());
+    let are_all_slots_served = readiness.slots_offline == 0 && readiness.slots_locked == 0;
     let can_serve = readiness.online && !readiness.draining && !readiness.lease_missing;
-    let is_ready = can_serve && is_served && !has_reason && !readiness.cut_off;
+    let is_ready = can_serve && are_all_slots_served && !is_out_of_service && !readiness.cut_off;
     let status = if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     Ok(reply::json_with(status, &readiness))
 }
@@ -238,6 +238,7 @@ pub(crate) async fn slots(request: HttpRequest, admin: AdminData) -> Response {
 }
 
 fn parse_flags(text: &str) -> Result<Flags, Refusal> {
+    // The text is that of Go's parser for numbers, with which a codis-proxy reads the flags.
     let wrong = |_| Refusal::new(format!("strconv.Atoi: parsing {text:?}: invalid syntax"));
     text.parse().map(Flags).map_err(wrong)
 }

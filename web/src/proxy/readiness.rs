@@ -38,6 +38,7 @@ pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Respo
 /// The commands of all workers.
 pub(crate) async fn commands(admin: &Admin) -> Vec<UnreadyCommand> {
     let mut commands: Vec<_> = admin.workers.readiness().await.into_iter().map(unready).collect();
+    // The examples contain names of keys.
     if admin.shared.settings.config.key_names != KeyNames::Show {
         commands.iter_mut().for_each(|command| command.example = Default::default());
     }

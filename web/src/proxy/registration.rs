@@ -151,7 +151,8 @@ impl Registration {
         self.state().is_leaving = true;
     }
 
-    /// Whether a stopping proxy still follows its dashboard: held replies need the next in-sync sets (INVARIANT I-7).
+    /// Whether a stopping proxy still accepts the updates of its dashboard. A held reply may wait
+    /// for a failed replica, and only the next in-sync sets release it (INVARIANT I-7).
     pub(crate) fn is_finishing(&self) -> bool {
         let is_leaving = self.state().is_leaving;
         is_leaving && !self.has_ended() && self.dashboard().is_some()
@@ -274,9 +275,12 @@ pub(crate) async fn before_fill(
     if announcement.as_ref().is_some_and(|announcement| !registration.accepts(announcement)) {
         return Err(Refusal::new("the slots of this proxy are newer than those of the dashboard"));
     }
-    // The updates of a codis-dashboard are like those of an operator.
+    // A dashboard of Keyway numbers its updates. Those of a codis-dashboard look like those of an
+    // operator, so an update also counts as a dashboard's if this proxy is waiting for one with
+    // slots of its own.
     let is_dashboard =
         headers.contains_key(UPDATE_HEADER) || registration.first_slots == FirstSlots::Kept;
+    // The first save sets the old slots aside in `state_dir`, before the update replaces them.
     if is_dashboard && registration.joined().is_none() {
         registration.save(Joined::default()).await.map_err(|error| {
             Refusal::new(format!(
@@ -291,14 +295,14 @@ pub(crate) async fn before_fill(
 /// Keeps the generation of a slot update that was executed, and returns its response.
 pub(crate) async fn after_fill(announcement: Option<Announcement>, admin: &Admin) -> Response {
     let registration = &admin.registration;
-    // A later update may have ended first.
+    // A later update may have ended first. Its generation must not be replaced by this older one.
     let accepted = announcement.filter(|announcement| registration.accepts(announcement));
     let joined = accepted.map(|announcement| announcement.joined());
     if let Some(mut new) =
         joined.filter(|new| registration.last_announcement().as_ref() != Some(new))
     {
         new.groups = registration.joined().unwrap_or_default().groups;
-        keep(new, admin).await;
+        set_and_save(new, admin).await;
     }
     Ok(reply::ok())
 }
@@ -314,7 +318,7 @@ pub(crate) async fn set_groups(
     if let Some(old) = admin.registration.joined().filter(|old| old.generation == generation) {
         admin.registration.state().groups_generation = generation;
         if old.groups != groups {
-            keep(Joined { groups, ..old }, &admin).await;
+            set_and_save(Joined { groups, ..old }, &admin).await;
         }
     }
     Ok(reply::ok())
@@ -327,7 +331,7 @@ pub(crate) async fn groups(request: HttpRequest, admin: web::Data<Admin>) -> Res
     Ok(reply::json(&KeptGroups { groups, awaited: admin.shared.in_sync.form().groups }))
 }
 
-async fn keep(joined: Joined, admin: &Admin) {
+async fn set_and_save(joined: Joined, admin: &Admin) {
     admin.registration.state().joined = Some(joined.clone());
     if let Err(error) = admin.registration.save(joined).await {
         warn!(admin.log, "the generation of the slots cannot be saved"; "error" => %error);

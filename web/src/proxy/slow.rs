@@ -10,7 +10,8 @@ use serde::Serialize;
 use crate::proxy::admin::Admin;
 use crate::proxy::key_names::replacement;
 
-/// The maximum number of recent requests to search, because workers create the list for each query.
+/// The maximum number of recent requests to search. The workers build the list again for each
+/// query, so it is kept short.
 const RECENT_MAX: usize = 128;
 
 /// The maximum number of listed requests.

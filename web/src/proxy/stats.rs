@@ -6,7 +6,8 @@ use discovery::sentinel::WatchedSentinels;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-/// The requested parts of the statistics, as a bit set.
+/// The requested parts of the statistics, as a bit set: 1 for the commands, 4 for memory and
+/// threads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Flags(pub(crate) i64);
 

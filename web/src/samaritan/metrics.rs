@@ -25,7 +25,7 @@ pub(super) enum Value {
 }
 
 impl Value {
-    /// The change since an earlier value. Gauges do not change.
+    /// The change since an earlier value. For a gauge, this is its current value.
     fn since(&self, earlier: Option<&Self>) -> Self {
         match (self, earlier) {
             (Self::Counter(now), Some(Self::Counter(then))) => {
@@ -176,6 +176,7 @@ fn of_clients(shared: &Shared) -> Vec<(&'static str, Value)> {
         ("downstream.cx_total", Value::Counter(accepted)),
         ("downstream.cx_destroy_total", Value::Counter(accepted.saturating_sub(active))),
         ("downstream.cx_active", Value::Gauge(active)),
+        // This histogram holds milliseconds, so the divisor 1000 gives seconds.
         ("downstream.cx_length_sec", Value::Histogram(view::sum(lengths.iter()), 1000)),
         ("downstream.cx_restricted", Value::Counter(refused)),
         ("downstream.cx_rx_bytes_total", sum(|counters| counters.client_bytes_in.value())),

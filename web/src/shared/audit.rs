@@ -75,6 +75,7 @@ struct Running {
 impl Drop for Running {
     fn drop(&mut self) {
         if let Some(entry) = self.entry.take() {
+            // The result is unknown: the handler may have passed the request to an actor already.
             self.log.write(&AuditEntry { result: "sent", ..entry }, None);
         }
     }
@@ -105,6 +106,7 @@ pub(crate) async fn record<B: MessageBody>(
     let mut running = Running { log, entry: needs_entry_if_dropped.then(entry) };
     let mut entry = entry();
     let response = next.call(request).await;
+    // The request has ended, so dropping `running` must not write it a second time.
     running.entry = None;
     let (notes, error) = match &response {
         Ok(response) => {
@@ -128,6 +130,8 @@ pub(crate) async fn record<B: MessageBody>(
         None => is_change && !is_renewal,
     };
     if is_wanted {
+        // With a kind, lines are omitted when there are too many. That applies to refusals which
+        // anyone can cause, and to repeated requests.
         let kind =
             (error.is_some() && (is_renewal || !notes.is_verified)).then_some(RefusalKind::Admin);
         let entry = AuditEntry {
@@ -146,6 +150,7 @@ fn action(request: &HttpRequest) -> String {
         |part: &str| part.len() >= XAUTH_CHARS && part.bytes().all(|byte| byte.is_ascii_hexdigit());
     let shown = |part| if is_xauth(part) { "***".into() } else { quotable(part) };
     let parts: Vec<_> = request.match_info().as_str().split('/').map(shown).collect();
+    // The query of `/keyway/find` contains the name of a key, so it is left out.
     let query = request
         .uri()
         .query()

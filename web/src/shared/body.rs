@@ -34,12 +34,13 @@ pub(crate) async fn read(request: &HttpRequest, body: Payload) -> Result<Bytes, 
     }
     let connection = request.conn_data::<Rc<ConnectionState>>();
     if let Some(connection) = connection {
-        connection.read_body(true);
+        connection.set_reading_body(true);
     }
     let read = timeout(BODY_TIMEOUT, body.to_bytes_limited(BODY_BYTES_MAX)).await;
     if let Some(connection) = connection {
-        connection.read_body(false);
+        connection.set_reading_body(false);
     }
+    // The results are, from the outside: the timeout, the limit of the size, and the read itself.
     match read {
         Ok(Ok(Ok(body))) if values_in(&body) > VALUES_MAX => {
             Err(Refusal::new(format!("the body has more than {VALUES_MAX} values")))

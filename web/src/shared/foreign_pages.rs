@@ -27,7 +27,8 @@ const PAGE_FILES: &str = "/page/";
 /// The only GET route that changes something.
 const SET_LOG_LEVEL: &str = "/setloglevel";
 
-/// The path of routes with an xauth. A page of another site could exhaust the rate limit for guesses.
+/// The path of routes with an xauth. Here, even GET requests of other sites are refused: a page
+/// could send wrong xauths until the address of the operator is throttled.
 const API: &str = "/api/proxy/";
 
 /// The beginning of the query of all requests of codis-fe.
@@ -103,8 +104,8 @@ fn check_origin(request: &HttpRequest, hosts: &HostNames) -> Result<(), Refusal>
             authority.is_none() || authority != header(request, HOST)
         }
         (None, Some(_)) => false,
-        // With a GET without TLS, browsers send neither header, except to the loopback. An image in any
-        // page then looks like a URL that the user has typed.
+        // With a GET without TLS, browsers send neither header, except to the loopback. An image in
+        // any page then looks like a URL that the user has typed, so both are refused.
         (None, None) => {
             is_get && header(request, USER_AGENT).is_some_and(|agent| agent.starts_with(BROWSER))
         }

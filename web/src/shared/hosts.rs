@@ -44,7 +44,8 @@ impl HostNames {
         Self { own, allowed: allowed.filter(|name| !name.is_empty()).collect() }
     }
 
-    /// Whether a `Host` header is accepted. It may be empty, because browsers always send a name.
+    /// Whether a `Host` header is accepted. An empty one is: DNS rebinding needs a browser, and
+    /// browsers always send a name.
     pub(crate) fn accepts(&self, authority: &str) -> bool {
         let host = host_of(authority);
         host.is_empty()

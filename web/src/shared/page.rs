@@ -93,11 +93,11 @@ pub(crate) async fn root(request: HttpRequest) -> HttpResponse {
 /// `/page/{file}`.
 pub(crate) async fn file(request: HttpRequest) -> HttpResponse {
     let name = request.match_info().get("file").unwrap_or_default();
-    own_file(name).map_or_else(reply::not_found, answer_with)
+    live_page_file(name).map_or_else(reply::not_found, answer_with)
 }
 
-/// The file with this name.
-pub(crate) fn own_file(name: &str) -> Option<&'static File> {
+/// The file of the live page with this name.
+pub(crate) fn live_page_file(name: &str) -> Option<&'static File> {
     FILES.iter().find(|file| file.name == name)
 }
 

@@ -52,6 +52,7 @@ fn is_needed_to_stop(request: &HttpRequest, admin: &Admin) -> bool {
     if request.method().is_safe() {
         return registration.is_finishing() || registration.has_ended();
     }
+    // The part after `/api/proxy/`. The leading slash makes an empty first part.
     let route = request.path().split('/').nth(3);
     registration.is_finishing() && matches!(route, Some("fillslots" | "primaries" | "lease"))
 }

@@ -135,8 +135,9 @@ pub(crate) fn listen(
             })
             .finish(map_config(app, |()| AppConfig::default()));
         let connections = Rc::new(Connections::new(connections_max));
-        let entrance = Rc::new(Entrance::new(logs.clone()));
-        // A connection uses the service after its handshake.
+        let handshaker = Rc::new(Handshaker::new(logs.clone()));
+        // A connection only calls the HTTP service after its handshake, in a future of its own. So
+        // each connection needs a shared handle to the service.
         let http = Rc::new(http);
         let shared = fn_factory::<_, (), _, Accepted, _, _>(move || {
             let created = http.new_service(());
@@ -144,13 +145,13 @@ pub(crate) fn listen(
         });
         apply_fn_factory(shared, move |socket: TcpStream, http| {
             let connections = Rc::clone(&connections);
-            let entrance = Rc::clone(&entrance);
+            let handshaker = Rc::clone(&handshaker);
             let http = Rc::clone(http);
             let state = connections.open();
             async move {
                 let served = async {
                     let peer = socket.peer_addr().ok();
-                    let Some(socket) = entrance.open(socket, peer).await else { return Ok(()) };
+                    let Some(socket) = handshaker.open(socket, peer).await else { return Ok(()) };
                     http.call((Connection::new(socket, &state), Protocol::Http1, peer)).await
                 };
                 let result = tokio::select! {
@@ -170,13 +171,13 @@ pub(crate) fn listen(
 type Accepted = (Connection, Protocol, Option<SocketAddr>);
 
 /// Makes the TLS handshakes of a server, and reports those that fail.
-struct Entrance {
+struct Handshaker {
     tls: Option<TlsServer>,
     logs: Logs,
     lines: LineLimit,
 }
 
-impl Entrance {
+impl Handshaker {
     fn new(logs: Logs) -> Self {
         Self { tls: Tls::installed().admin_server(), logs, lines: LineLimit::of_refusals() }
     }
@@ -269,7 +270,7 @@ pub(crate) struct ConnectionState {
 
 impl ConnectionState {
     /// Starts or stops reading the body of the current request.
-    pub(crate) fn read_body(&self, is_wanted: bool) {
+    pub(crate) fn set_reading_body(&self, is_wanted: bool) {
         self.is_reading_body.set(is_wanted);
         self.resume_reading();
     }
@@ -296,6 +297,8 @@ impl Connections {
     fn open(&self) -> Rc<ConnectionState> {
         let mut open = self.open.borrow_mut();
         if open.len() >= self.max {
+            // `false` sorts first, so connections without a running request are replaced first, and
+            // among them the one that has been idle for the longest time.
             let by_idleness = |(_, state): &(usize, &Rc<ConnectionState>)| {
                 (state.is_busy.get(), state.active_at.get())
             };
@@ -330,7 +333,7 @@ struct Connection {
     /// Set while the client does not read the response.
     write_deadline: Option<Pin<Box<Sleep>>>,
     /// The last bytes were not parsed yet.
-    has_read_ahead: bool,
+    has_unparsed_bytes: bool,
     /// Pipelined requests that the caller has not got yet.
     pipelined: Vec<u8>,
 }
@@ -341,7 +344,7 @@ impl Connection {
             socket,
             state: Rc::clone(state),
             write_deadline: None,
-            has_read_ahead: false,
+            has_unparsed_bytes: false,
             pipelined: Vec::new(),
         }
     }
@@ -352,6 +355,7 @@ impl Connection {
         let mut ends = self
             .pipelined
             .windows(HEAD_END.len())
+            // Pairs each window with the index of its end.
             .zip(HEAD_END.len()..)
             .filter(|(bytes, _)| *bytes == HEAD_END);
         let len = ends.nth(1).map_or(self.pipelined.len(), |(_, end)| end);
@@ -380,8 +384,10 @@ impl AsyncRead for Connection {
             self.state.reader.set(Some(context.waker().clone()));
             return Poll::Pending;
         }
-        // The caller parses only when a read returns `Pending`.
-        if std::mem::take(&mut self.has_read_ahead) {
+        // actix reads until it gets `Pending`, and only then parses. So each chunk is followed by a
+        // `Pending` with an immediate wake-up. This lets a request start, which pauses reading,
+        // before more requests are taken from the socket.
+        if std::mem::take(&mut self.has_unparsed_bytes) {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -391,7 +397,7 @@ impl AsyncRead for Connection {
             ready!(Pin::new(&mut self.socket).poll_read(context, &mut ahead))?;
             self.pipelined.extend_from_slice(ahead.filled());
         }
-        self.has_read_ahead = !self.pipelined.is_empty();
+        self.has_unparsed_bytes = !self.pipelined.is_empty();
         self.pass_on(buffer);
         self.state.active_at.set(Instant::now());
         Poll::Ready(Ok(()))
@@ -414,7 +420,8 @@ impl AsyncWrite for Connection {
         deadline.as_mut().poll(context).map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// The caller flushes when everything was written, so reading byte by byte does not extend the deadline.
+    /// Ends the write deadline. actix only flushes when it has written everything, so a client
+    /// cannot extend the deadline by reading one byte at a time.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.write_deadline = None;
         if self.state.is_blocked.replace(false) {

@@ -44,7 +44,8 @@ pub(super) async fn respond(
     loop {
         match attempt(request, admin, &form).await {
             Attempt::Final(response) => return response,
-            // The dashboard that has passed the request on repeats it.
+            // A request that another dashboard has passed on does not wait here: that dashboard has
+            // a short timeout for it, and runs this loop itself.
             Attempt::Early(response) if is_passed_on(request) || Instant::now() >= deadline => {
                 return response;
             }
@@ -82,7 +83,7 @@ async fn attempt(
             };
         }
     };
-    match unasked(&overview) {
+    match first_unobserved(&overview) {
         None => Attempt::Final(Ok(form(&overview))),
         Some(addr) => Attempt::Early(Err(Refusal::new(format!(
             "the state of {addr} is not known yet: try again in some seconds"
@@ -91,7 +92,7 @@ async fn attempt(
 }
 
 /// A proxy or a server that has neither answered nor timed out yet.
-fn unasked(overview: &ProductOverview) -> Option<&str> {
+fn first_unobserved(overview: &ProductOverview) -> Option<&str> {
     let ProductOverview { product, observations, .. } = overview;
     let mut proxies = product.proxies().into_iter();
     let proxy = proxies.find(|proxy| !observations.proxies.contains_key(&proxy.token));

@@ -128,7 +128,8 @@ fn series(points: &LastHour<Point>) -> Series {
 
 #[expect(clippy::cast_precision_loss, reason = "a chart needs few digits")]
 fn rates(now: &Counters, last: Option<&Counters>) -> Point {
-    // CONFIG RESETSTAT lowers the counters of a process.
+    // A difference only makes sense within one process, and only if the counter has not fallen, as
+    // it does with CONFIG RESETSTAT.
     let is_comparable =
         |last: &&Counters| last.process == now.process && last.requests <= now.requests;
     let Some(last) = last.filter(is_comparable) else {

@@ -111,11 +111,12 @@ pub(super) fn line(model: &Model, stats: &Stats, at: SystemTime) -> String {
     }
     let mut separator = ' ';
     for (name, figure) in figures(stats) {
-        let mark = match figure {
+        // In the line protocol, the suffix `i` marks an integer.
+        let suffix = match figure {
             Figure::Whole(_) => "i",
             Figure::Ratio(_) => "",
         };
-        line.push_str(&format!("{separator}{name}={figure}{mark}"));
+        line.push_str(&format!("{separator}{name}={figure}{suffix}"));
         separator = ',';
     }
     line.push_str(&format!(" {}\n", nanoseconds));

@@ -77,7 +77,8 @@ async fn send_to(server: SocketAddr, datagrams: &[String]) -> io::Result<()> {
     for datagram in datagrams {
         socket.send(datagram.as_bytes()).await?;
     }
-    // A StatsD sends no responses.
+    // A StatsD sends no responses. The read only waits for an ICMP message, which arrives as an
+    // error, so a timeout is a success.
     match timeout(REFUSAL_WAIT, socket.recv(&mut [0])).await {
         Ok(Err(refused)) => Err(refused),
         Ok(Ok(_)) | Err(_) => Ok(()),
