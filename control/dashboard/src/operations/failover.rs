@@ -165,7 +165,7 @@ impl Failover {
             Some(SilentPrimaryReport {
                 group: *group,
                 seconds: silence.time().as_secs(),
-                silent: silence.silent_for(Duration::ZERO),
+                silent: silence.observers_silent_for(Duration::ZERO),
                 observers: silence.observers(),
                 is_dead,
                 replica: if is_dead { replica } else { None },
@@ -219,7 +219,13 @@ impl Failover {
         let obstacle = self.hindrance(group, compared);
         let observers = silence.map_or_else(
             || "most are refused".to_owned(),
-            |silence| format!("{} of {}", silence.silent_for(Duration::ZERO), silence.observers()),
+            |silence| {
+                format!(
+                    "{} of {}",
+                    silence.observers_silent_for(Duration::ZERO),
+                    silence.observers()
+                )
+            },
         );
         warn!(
             control.log,

@@ -66,12 +66,12 @@ impl Silence {
     /// answer the first one late: a script blocks Redis for five seconds before it replies with BUSY.
     #[must_use]
     pub fn is_dead(&self, after: Duration) -> bool {
-        self.silent_for(after) * 2 > self.known
+        self.observers_silent_for(after) * 2 > self.known
     }
 
     /// The number of observers that have had no answer for at least `time`.
     #[must_use]
-    pub fn silent_for(&self, time: Duration) -> usize {
+    pub fn observers_silent_for(&self, time: Duration) -> usize {
         let times = self
             .observers
             .values()
@@ -133,7 +133,7 @@ mod tests {
         let mut rounds = vec![vec!["a", "b"]; 7];
         rounds.insert(3, vec!["a"]);
         assert!(!silence(&rounds, 3).is_dead(AFTER));
-        assert_eq!(silence(&rounds, 3).silent_for(AFTER), 1);
+        assert_eq!(silence(&rounds, 3).observers_silent_for(AFTER), 1);
     }
 
     #[test]
