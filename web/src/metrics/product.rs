@@ -64,18 +64,18 @@ metrics! {
          at least these, and exactly these once the process of the old primary has answered again. \
          Absent instead of an uncertain 0.";
     FAILOVER_LOST_TIME: Gauge, "keyway_product_failover_lost_seconds", ["group"],
-        "Time in which the old primary had accepted these writes, as far as it is known.";
+        "Time in which the old primary accepted the writes that the last failover lost, if known.";
     RESTART_TIME: Gauge, "keyway_product_restart_loss_timestamp_seconds", ["group"],
         "When the primary last came back with less data while no other server had it, in seconds \
          since 1970.";
     RESTART_LOSS: Gauge, "keyway_product_restart_lost_keys", ["group"],
-        "How many fewer keys it had then. Absent if it had as many, but older ones.";
+        "Keys that a primary lost in its restart. Absent if it had as many, but older ones.";
     BACKUP_AGE: Gauge, "keyway_product_backup_age_seconds", [],
         "Age of the last complete backup of the keys. Absent if there is none.";
-    BACKUP_KEYS: Gauge, "keyway_product_backup_keys", [], "Keys in that backup.";
-    BACKUP_BYTES: Gauge, "keyway_product_backup_bytes", [], "Size of its files.";
+    BACKUP_KEYS: Gauge, "keyway_product_backup_keys", [], "Keys in the last backup.";
+    BACKUP_BYTES: Gauge, "keyway_product_backup_bytes", [], "Size of the last backup.";
     BACKUP_DURATION: Gauge, "keyway_product_backup_duration_seconds", [],
-        "How long its command has run.";
+        "How long the last backup took.";
     RESTORE_AGE: Gauge, "keyway_product_restore_age_seconds", [],
         "Age of the last proven restore of a backup. Absent if there is none.";
     IMPORT_LAG: Gauge, "keyway_product_import_lag_seconds", [],

@@ -98,11 +98,11 @@ metrics! {
         "Connections of clients whose TLS handshake or header of the PROXY protocol has failed.";
     USER_CLIENTS: Gauge, "keyway_user_clients", ["user"],
         "Clients that are logged in as an ACL user.";
-    USER_REQUESTS: Counter, "keyway_user_requests_total", ["user"], "Their requests.";
+    USER_REQUESTS: Counter, "keyway_user_requests_total", ["user"], "Requests of an ACL user.";
     USER_DENIED: Counter, "keyway_user_requests_denied_total", ["user"],
-        "Those that the rules of the user have not allowed.";
+        "Requests that the rules of an ACL user have not allowed.";
     USER_DELAYS: Counter, "keyway_user_delays_total", ["user"],
-        "How often one of its clients has waited because of user_max_requests.";
+        "How often a client of an ACL user has waited because of user_max_requests.";
     USER_REFUSED: Counter, "keyway_user_logins_refused_total", ["user"],
         "Logins that were refused because of user_max_connections.";
     RECEIVED: Counter, "keyway_client_received_bytes_total", [], "Bytes read from clients.";
@@ -194,7 +194,7 @@ metrics! {
     PARKED: Gauge, "keyway_requests_parked", [],
         "Requests that wait for held or locked slots, at most slot_parked_max per worker.";
     PARKED_BYTES: Gauge, "keyway_parked_bytes", [],
-        "Bytes of these requests, at most slot_parked_bytes_max per worker.";
+        "Bytes of the parked requests, at most slot_parked_bytes_max per worker.";
     ABANDONED_REQUESTS: Counter, "keyway_abandoned_requests_total", [],
         "Held requests that were not sent because their clients had closed the connection.";
     READS_REPEATED: Counter, "keyway_reads_repeated_total", [],
