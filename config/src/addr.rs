@@ -59,7 +59,7 @@ pub enum AddrError {
         /// The scheme.
         scheme: String,
     },
-    /// A URL with a user or a password, which is not quoted.
+    /// A URL with a user or a password. The error does not repeat the input, to keep them secret.
     #[error("this address cannot contain a user or a password, use host:port")]
     Credentials,
     /// Port 0 is only valid for listening.
@@ -108,7 +108,7 @@ pub(crate) fn host(text: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
-/// The port of a valid address.
+/// Checks that an address is `host:port`, and returns the port.
 pub(crate) fn port(text: &str) -> Result<u16, AddrError> {
     let refused = || AddrError::Form { text: text.to_owned() };
     let (host, port) = text.rsplit_once(':').ok_or_else(refused)?;

@@ -134,7 +134,8 @@ impl RequestFailure {
     }
 
     /// Whether the request is known to have had no effect. This is derived from the end of the
-    /// error text, so that it agrees with what the client is told.
+    /// error text, so that it agrees with what the client is told. `SlotHeld` is added by name: it
+    /// has no effect either, but its text does not say so.
     pub(crate) fn is_unexecuted(self) -> bool {
         let text = self.to_redis_client();
         text.ends_with("was not sent")
@@ -161,8 +162,8 @@ impl RequestFailure {
         )
     }
 
-    /// The failure that an encoded reply consists of, in the dialect of Redis. Commands that send several
-    /// requests only have their failure as an encoded reply.
+    /// Recognizes a failure in an encoded error reply, in the dialect of Redis. This is for
+    /// commands that send several requests: they return an encoded reply, not a `RequestFailure`.
     pub(crate) fn of_reply(reply: &[u8]) -> Option<Self> {
         let error = str::from_utf8(reply.strip_prefix(b"-")?).ok()?.strip_suffix("\r\n")?;
         let error = error.strip_prefix(text::EXEC_REFUSED).unwrap_or(error);
@@ -182,7 +183,8 @@ impl RequestFailure {
         match dialect {
             Dialect::Codis3 => self.to_codis_client(),
             Dialect::Samaritan => self.to_samaritan_client(),
-            // The older proxies close the connection without an error.
+            // Codis 1, Codis 2 and RebornDB have no text to imitate: they close the connection
+            // without an error.
             Dialect::Redis | Dialect::Codis1 | Dialect::Codis2 | Dialect::Reborn => {
                 self.to_redis_client()
             }

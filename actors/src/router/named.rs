@@ -1,5 +1,6 @@
-//! Requests for a backend that the client names: SLOTSINFO, and with `compat = "codis"` `PING addr` and
-//! `INFO addr`.
+//! Requests for a backend that the client names: SLOTSINFO, and with `compat = "codis"` `PING addr`
+//! and `INFO addr`. `Servers` also uses them to ask particular servers, possibly with several
+//! requests in one frame.
 //!
 //! Such a request has no slot, so a fill does not hold it. A fence behind the request waits for its reply. If
 //! the request arrives after the fence of a fill that removes the backend, it fails when the connection is

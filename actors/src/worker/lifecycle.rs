@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 pub struct Lifecycle {
     /// The proxy has gone online. It stays set while the proxy stops.
-    is_online: AtomicBool,
+    has_started: AtomicBool,
     is_draining: AtomicBool,
     is_closed: AtomicBool,
     online: Notify,
@@ -28,7 +28,7 @@ impl Lifecycle {
     /// has stopped, because other programs may still direct clients to it.
     #[must_use]
     pub fn has_started(&self) -> bool {
-        self.is_online.load(Ordering::Relaxed)
+        self.has_started.load(Ordering::Relaxed)
     }
 
     /// True after [`Lifecycle::stop`].
@@ -39,7 +39,7 @@ impl Lifecycle {
 
     /// Accepts clients from now on. Further calls have no effect.
     pub fn go_online(&self) {
-        self.is_online.store(true, Ordering::Relaxed);
+        self.has_started.store(true, Ordering::Relaxed);
         self.online.notify_waiters();
     }
 

@@ -42,7 +42,7 @@ pub struct Bootstrap {
     pub log_level: LogLevel,
     /// The addresses of StatsD servers.
     pub statsd: Vec<String>,
-    /// The services. At least one, unless a management server has more.
+    /// The services of the file. There may be none if services come from a management server.
     pub services: Vec<Service>,
     /// Where further services come from.
     pub discovery: Option<Discovery>,
@@ -79,7 +79,8 @@ pub fn parse(text: &str, has_discovery: bool) -> Parsed {
     parse_for(text, has_discovery, None)
 }
 
-/// Like [`parse`]. `belong` is the flag `-service`, which replaces `instance.belong`.
+/// Like [`parse`]. `belong` is the flag `-service`, which replaces `instance.belong`: the service
+/// whose dependencies the process serves.
 #[must_use]
 pub fn parse_for(text: &str, has_discovery: bool, belong: Option<&str>) -> Parsed {
     let node = match yaml::parse(text) {

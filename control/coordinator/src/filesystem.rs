@@ -130,6 +130,7 @@ struct Shared {
     root: PathBuf,
     /// Held during an operation.
     disk: Arc<tokio::sync::Mutex<Disk>>,
+    /// The tree after the last operation. It can be read while `disk` is held.
     seen: Mutex<Arc<Tree>>,
     revision: watch::Sender<i64>,
     sessions: Mutex<Sessions>,
@@ -142,7 +143,8 @@ struct Sessions {
 }
 
 impl Shared {
-    /// Runs `work` with the locked directory, after deleting the nodes of sessions that have ended.
+    /// Runs `work` with the locked directory, after reading its current nodes and deleting those of
+    /// sessions that have ended. Callers that only need these two steps pass an empty `work`.
     async fn with<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&mut Disk) -> io::Result<T> + Send + 'static,

@@ -8,6 +8,8 @@
 //!                                                                           ▲ Keys ────────┘
 //! ```
 //!
+//! `Keys` is [`Remaining::Keys`]: the check has found keys that still have to move.
+//!
 //! | file              | content                                                          |
 //! |-------------------|------------------------------------------------------------------|
 //! | `key_transfer.rs` | a transfer and its connections; `request.rs`, `error.rs`         |

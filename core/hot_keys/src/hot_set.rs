@@ -1,6 +1,7 @@
 //! The keys of one worker that are read so often that equal reads are merged.
 //!
-//! Bounds: [`SHARE_DIVISOR`] keys, because each has that share of all requests, and [`FOUND_MAX`] candidates.
+//! Bounds: [`SHARE_DIVISOR`] hot keys, because each has at least `1 / SHARE_DIVISOR` of all
+//! requests, and [`FOUND_MAX`] candidates.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -22,8 +23,9 @@ const FOUND_MAX: usize = 1024;
 pub struct HotSet {
     /// The hot keys with their slots, sorted.
     keys: Vec<(u16, Key)>,
-    /// The reads since the last update, and the number of all keys in the requests.
+    /// The reads of each candidate since the last update.
     found: BTreeMap<(u16, Key), u32>,
+    /// The number of keys in all requests since the last update.
     all: u32,
 }
 

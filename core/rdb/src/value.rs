@@ -138,6 +138,7 @@ impl ValueReader {
                 }
                 let count = if packing(encoding).is_some() { 1 } else { cursor.length()? };
                 if let (Encoding::Stream(_), Some(sink)) = (encoding, sink) {
+                    // Only a check: fails at once if the destination has no streams.
                     stream_type(sink, 1)?;
                     (sink.visit)(ValuePart::StreamStart);
                 }
@@ -203,6 +204,7 @@ impl ValueReader {
         sink: Option<&mut PartSink<'_>>,
     ) -> Result<(), RdbError> {
         let encoding = self.encoding;
+        // The number before the element: the kind of a quicklist node, or the deadline of a field.
         let prefix = match encoding {
             Encoding::Quicklist | Encoding::RedisHashWithDeadlines => cursor.length()?,
             _ => 0,
@@ -263,9 +265,9 @@ impl ValueReader {
                 // Revision 1 has no history, so a server would derive it from the entries. But the
                 // stream is restored empty, and gets its entries later. So at least revision 2 is
                 // written, if the destination has it.
-                let (number, new) = stream_type(sink, revision.max(2))?;
-                let state = StreamState::read(cursor, revision, new)?;
-                let finished = state.finish(sink.destination, number, sink.visit);
+                let (type_number, new_revision) = stream_type(sink, revision.max(2))?;
+                let state = StreamState::read(cursor, revision, new_revision)?;
+                let finished = state.finish(sink.destination, type_number, sink.visit);
                 finished.map_err(|feature| unsupported(sink.key, feature))?;
             }
         }

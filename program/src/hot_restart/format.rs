@@ -8,9 +8,10 @@
 //! |      4 | the slots may have in-sync sets, and be closed for an import    |
 //! |      5 | the placement rules may have joins                              |
 //!
-//! `Begin` has the newest format that the new process reads, and is itself in the oldest format that this process
-//! accepts. The old process answers in the newest format that both have. So both an upgrade and a rollback work, and
-//! a message in a newer format is refused before it is parsed.
+//! The first message, `Begin`, is always written in format 1. In it, the new process names the
+//! newest format that it reads. The old process answers in the newest format that both have. So
+//! both an upgrade and a rollback work, and a message in a newer format is refused before it is
+//! parsed.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -26,7 +26,8 @@ const ADMIN_CONNECTIONS_MIN: usize = 8;
 /// The value of `proxy_max_clients` for as many clients as the open files allow.
 pub(crate) const CLIENTS_UNLIMITED: usize = usize::MAX;
 
-/// File descriptors that are not available for clients.
+/// This many of the highest descriptor numbers are not available for clients. A new file gets the
+/// lowest free number, so a client only reaches them when all lower ones are in use.
 const DESCRIPTORS_RESERVED: u64 = 64;
 
 /// Limits the memory of clients to half of the limit of the control group, unless the setting is among the

@@ -41,7 +41,8 @@ impl Parent {
         if std::env::args_os().next().is_none_or(|name| name != CHILD_NAME) {
             return Ok(None);
         }
-        // The kernel names a process after its file, which is `exe` here.
+        // The kernel names a process after its file. The parent starts `/proc/self/exe`, so the
+        // name would be `exe`.
         let _ = std::fs::write("/proc/self/comm", "keyway-dash");
         let brief =
             admin_api::from_json(&io::stdin().lines().next().context("the proxy has ended")??)?;

@@ -7,7 +7,7 @@ use admin_api::moves::MoverReport;
 use config::{Config, KeyNames};
 use sha2::{Digest as _, Sha256};
 
-/// What replaces a name with `hide`.
+/// What is shown instead of a name if `key_names` is `hide`.
 pub(crate) const HIDDEN: &str = "(hidden)";
 
 /// Hashes the names for anonymous readers. The key of the hash is random: if it were derived from a password,

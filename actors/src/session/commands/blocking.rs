@@ -114,6 +114,8 @@ impl Blocking {
                 conn = conn.follow_ask(node).await?;
                 answer = self.attempt(&mut conn).await?;
             }
+            // An attempt that has lasted this long has waited on a server, which ends a row of
+            // refusals.
             if started.elapsed() >= SHORT_LIMIT {
                 self.refusals = 0;
             }
@@ -170,8 +172,8 @@ impl Blocking {
         }
     }
 
-    /// The least cause that interrupts the command. A handover does not interrupt a command that cannot be
-    /// repeated, so its client stays in this process.
+    /// The least [`Cause`] that interrupts the command; all greater ones do so, too. A handover
+    /// does not interrupt a command that cannot be repeated, so its client stays in this process.
     fn least_cause(&self) -> Cause {
         if self.request.is_repeatable() { Cause::HandOver } else { Cause::Close }
     }
@@ -213,6 +215,7 @@ impl Blocking {
         };
         let id = within(self.servers.reply_timeout(), prepared).await;
         let id = id.map_err(|error| failed(&error))?;
+        // A connection has no id if its server cannot unblock commands.
         let encoded = self.request.encoded(self.is_repeated, id.is_none().then_some(SHORT_LIMIT));
         conn.send(&encoded).await.map_err(|error| failed(&error))?;
         *is_sent = true;
@@ -254,8 +257,12 @@ impl Blocking {
         Ok(Answer { reply, is_unblocked: true, is_unblocked_by_client, may_be_early: true })
     }
 
-    /// Whether the server has not executed the command, and another server will. In that case, this function
-    /// waits for a moment before it returns.
+    /// Whether the server has not executed the command, so that it is repeated. There are three
+    /// such refusals:
+    ///
+    /// * `DEMOTED`, or `READ_ONLY` after it: a failover. Waits for the new primary.
+    /// * A redirection: fails after too many in a row.
+    /// * `READ_ONLY` without a failover: repeated at once, but only if it is the first refusal.
     async fn wait_if_refused(&mut self, reply: &[u8]) -> Result<bool, RequestFailure> {
         self.refusals += usize::from(reply.starts_with(b"-"));
         let may_retry = self.refusals <= REDIRECTED_TRIES_MAX;

@@ -4,7 +4,8 @@
 //! primary ──► a replica is promoted ──► replica without reads ──► stored ── it restarts ──► it follows its primary again
 //! ```
 //!
-//! A restart is recognized by the `run_id`. The next leader continues with the stored list.
+//! *Stored* means that the server is in the stored list of servers in maintenance, with its
+//! `run_id`. A restart is recognized by a new `run_id`. The next leader continues with that list.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -91,9 +92,9 @@ pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String> {
         promotions::promote_planned(control, group.id, &replica.addr, Consent::Missing).await?;
         let deadline = Instant::now() + FOLLOW_TIMEOUT;
         wait_for_role(control, group.id, addr, deadline).await?;
-        // A replica that has got a later PING of the old primary needs a snapshot of the new one.
-        // So the order waits until another replica is current again, before the server may be
-        // stopped.
+        // The PINGs of a primary advance the offsets of its replicas. A replica that has got one
+        // more than the new primary is ahead of it, and needs a snapshot. So the order waits until
+        // another replica is current again, before the server may be stopped.
         while has_spare
             && Instant::now() < deadline
             && !has_other_replica(control, group.id, addr).await
@@ -113,6 +114,7 @@ pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String> {
         );
     }
     let run_id = info.get("run_id").cloned().unwrap_or_default();
+    // If the request is repeated, the first one has already turned the reads off.
     let known = control.maintained.borrow().get(addr).map(|known| known.serves_reads);
     let serves_reads = serves_reads || known.unwrap_or_default();
     control.maintained.borrow_mut().insert(addr.to_owned(), Maintained { run_id, serves_reads });
@@ -194,7 +196,8 @@ fn other_in_maintenance(control: &Control, group: &Group, addr: &str) -> Option<
     others.find(|server| maintained.contains_key(&server.addr)).map(|server| server.addr.clone())
 }
 
-/// Waits until an old primary follows the new one, unless it is too old for that.
+/// Waits until the former primary follows the new one, or turns out to be unable to load its
+/// snapshots.
 async fn wait_for_role(control: &Control, group: u16, addr: &str, deadline: Instant) -> Result<()> {
     let is_settled = |(one, verdict): &(String, ReplicaState)| {
         one == addr

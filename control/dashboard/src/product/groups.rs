@@ -152,7 +152,8 @@ impl Product {
         Ok(ProductChange::Group(group))
     }
 
-    /// Sets whether a server may serve reads, for all servers without an address.
+    /// Sets whether a server may serve reads. If `addr` is `None`, sets it for all servers of the
+    /// group.
     ///
     /// # Errors
     /// The group or the server does not exist.

@@ -188,7 +188,9 @@ async fn ask_and_delete<const COUNT: usize>(
     answers.try_into().map_err(|_| server.odd(command))
 }
 
-/// Checks the commands that a transfer needs on the source. They change nothing, because the key does not exist.
+/// Checks the permissions for the commands that a transfer needs on the source; only `NOPERM`
+/// counts. Only the name of this connection changes, because the key does not exist, and no client
+/// has the address `none`.
 async fn check_permissions(source: &mut ServerConn, key: &[u8]) -> Result<(), ServerError> {
     let requests: [&[&[u8]]; 8] = [
         &[b"CLIENT", b"SETNAME", b"keyway-trial"],

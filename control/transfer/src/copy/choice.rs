@@ -3,7 +3,7 @@
 //! | method  | a copy is possible                                    | it is not                   |
 //! |---------|-------------------------------------------------------|-----------------------------|
 //! | `copy`  | copy                                                  | refused, with the reason    |
-//! | `auto`  | copy, unless both servers are Codis servers           | key by key, with the reason |
+//! | `auto`  | copy, except between Codis servers without rules      | key by key, with the reason |
 //! | others  | key by key                                            | key by key                  |
 
 use std::collections::BTreeSet;
@@ -88,7 +88,8 @@ impl KeyTransfer {
         Ok(())
     }
 
-    /// The error for a copy that has turned out to be impossible. The next choice considers it.
+    /// The error for a copy that has turned out to be impossible. Unless the keys come from outside
+    /// of the product, the next [`Self::with_chosen_method`] does not choose a copy.
     pub(crate) fn cannot_copy(&self, reason: String) -> TransferError {
         if self.is_inbound {
             return TransferError::Unfit { text: reason };

@@ -88,7 +88,8 @@ pub(crate) fn position_in(info: &str) -> Option<StreamPosition> {
     Some(StreamPosition { history, offset: info_field(info, "master_repl_offset")?.parse().ok()? })
 }
 
-/// The statistics of VADD. Redis 8 does not replicate one that changes an existing element, so replicas and copies lack it.
+/// The statistics of VADD, or `None` if the server has not executed it. Redis 8 does not replicate
+/// a VADD that changes an existing element, so replicas and copies lack that change.
 async fn vector_writes(conn: &mut ServerConn) -> Result<Option<String>, ServerError> {
     Ok(info_field(&conn.info("commandstats").await?.to_lowercase(), "cmdstat_vadd")
         .map(str::to_owned))
@@ -228,6 +229,7 @@ impl CopySource {
     /// Connects again if necessary, because a server closes idle connections after its `timeout`. Fails if
     /// another process answers, because that process may lack the keys (INVARIANT M-10).
     pub(crate) async fn keep_connected(&mut self) -> Result<(), ServerError> {
+        // `is_idle` means that the connection is still open and can take a request.
         if !self.conn.is_idle() {
             let mut conn = self.transfer.connect(&self.transfer.request.source).await?;
             if ServerVersion::of(&mut conn).await?.run_id != self.version.run_id {

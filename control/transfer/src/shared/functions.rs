@@ -20,7 +20,8 @@ use crate::server::{ANSWER_TIMEOUT, ServerConn, ServerError};
 /// How often both servers are compared. A client may replace a library while its old version is being copied.
 const PASSES_MAX: usize = 3;
 
-/// How long a change may need to reach all servers. A durable one waits until a stalled replica has left its set.
+/// How long a change may need to reach all servers. With durable writes, it waits until a stalled
+/// replica has left the in-sync set.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(10);
 const CHANGE_PAUSE: Duration = Duration::from_millis(20);
 
@@ -30,7 +31,8 @@ pub const IMPORT_MARK: &str = "keyway_import";
 /// Function libraries, each with its name and its code.
 pub(crate) type Libraries = BTreeSet<(String, Vec<u8>)>;
 
-/// Loads all libraries of the source that the target does not have in the same version. Returns their names.
+/// Loads all libraries of the source that the target does not have in the same version. Returns the
+/// names of all libraries of the source, added to `earlier`.
 ///
 /// `earlier` is the result of an earlier call. Libraries in it that the source has deleted since are deleted
 /// on the target, too.

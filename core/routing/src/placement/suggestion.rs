@@ -7,7 +7,7 @@
 //! | presets of known frameworks        | `@join:bull:{*}:*=bull:`                   |                |
 //! | the namespaces of scripts          | `@join:limit:*`                            | `widening.rs`  |
 //! | one slot for each id               | `@join:total:{*}=cart:`                    | `by_id.rs`     |
-//! | namespaces, at last a database     | `@join:app:*`, `@join:*@0`                 | `widening.rs`  |
+//! | namespaces, or else a database     | `@join:app:*`, `@join:*@0`                 | `widening.rs`  |
 //! | what the operator leaves spread    | `@join:*@0!cache:`                         | `spreading.rs` |
 //! | joins that no record needs         |                                            | `needless.rs`  |
 //!
@@ -120,7 +120,9 @@ pub fn suggest(
 ) -> Result<Suggestion, RuleError> {
     let mut search = Search::new(current, evidence);
     search.add_joins();
-    // An offer is accepted by a later search, which begins with the rules of this one. So it is checked against the same links.
+    // The result offers prefixes to spread. The operator accepts one by passing it in `spread` to a
+    // later search, which begins with the rules of this one. So the offers are checked against the
+    // links that such a search will have.
     let mut spreading = search.clone();
     spreading.add_needs();
     for prefix in spread {
@@ -221,6 +223,7 @@ impl<'s> Search<'s> {
     }
 
     fn framework_of(&self, rule: &PlacementRule) -> Option<&'static str> {
+        // A rule with a width above 0 matches a whole database, and so covers every preset.
         let has_it = |preset: &&super::Preset| {
             preset.joins().any(|join| join == *rule || (rule.width() == 0 && rule.covers(&join)))
         };
@@ -241,6 +244,8 @@ impl<'s> Search<'s> {
                 continue;
             };
             let example = rule.example(NEW_WORDS[0]);
+            // What is hashed for an example key of the rule, ignoring the rules for whole
+            // databases. If that is the same without the rule, another narrow rule takes its keys.
             let hashed = |rules: &[PlacementRule]| {
                 let narrow = Vec::from_iter(rules.iter().filter(|rule| rule.width() == 0).cloned());
                 placed(&narrow).of(0_u32).hashed(&example).into_owned()

@@ -65,8 +65,8 @@ async fn attempt(
     };
     let overview = match role {
         DashboardRole::Leading(overview) => overview,
-        DashboardRole::Searching(error, Some(LastTerm::Own(overview, until)))
-            if error.is_some() || until.elapsed() >= ELECTION_TIME =>
+        DashboardRole::Searching(error, Some(LastTerm::Own(overview, term_end)))
+            if error.is_some() || term_end.elapsed() >= ELECTION_TIME =>
         {
             overview
         }

@@ -19,7 +19,8 @@ const FORMAT: u64 = JOINS_FORMAT;
 /// The format for durable writes and imports. `RuleSet::stored_format` has the others.
 const DURABLE_FORMAT: u64 = 4;
 
-/// Codis and release 08a45204 ignore the format. With rules, they find this text instead of a proxy, and cannot read the product.
+/// The *notice* keeps out Codis and Keyway 0.1.1, which ignore the format. It is stored as the node
+/// of a proxy, so they find this text instead of a proxy, and cannot read the product.
 const NOTICE: &[u8] = br#""this product has placement rules, which need Keyway 0.2 or later""#;
 const DURABLE_NOTICE: &[u8] =
     br#""this product has durable writes or an import, which need Keyway 0.3 or later""#;
@@ -45,6 +46,8 @@ pub(crate) fn is_notice(path: &NodePath) -> bool {
 }
 
 impl Store {
+    /// The formats that the placement rules, the durability and an import need after some changes,
+    /// in this order.
     pub(super) fn formats_after(&self, changes: &[ProductChange]) -> [u64; 3] {
         // Format 1 is enough while durable writes are off, or the product is open.
         let durable_unless = |is_unused| if is_unused { 1 } else { DURABLE_FORMAT };

@@ -13,15 +13,15 @@ use crate::product::key_count;
 
 /// The risk of removing a server from its group.
 pub(crate) async fn risk_of_server(control: &Control, group: u16, addr: &str) -> Option<String> {
-    let members = control.servers_of(group);
-    let primary = members.first()?;
+    let servers = control.servers_of(group);
+    let primary = servers.first()?;
     if primary == addr {
         return risk_of_group(control, group).await;
     }
     // ORDER: this server first, so that the offsets of the others are not older.
     let own = control.servers.info(addr).await.ok();
     let ask = async |other: &String| Some((other.clone(), control.servers.info(other).await.ok()?));
-    let others = join_all(members.iter().filter(|other| *other != addr).map(ask)).await;
+    let others = join_all(servers.iter().filter(|other| *other != addr).map(ask)).await;
     let others = Vec::from_iter(others.into_iter().flatten());
     let Some(own) = own else {
         let has_all_writes =
@@ -65,7 +65,8 @@ fn is_in_sync(control: &Control, group: u16, addr: &str, info: &ServerInfo) -> b
     info.get("run_id").and_then(is_member) == Some(true)
 }
 
-/// The risk of removing a group now. Its leftovers count, because only their deletion checks that the owner has the keys.
+/// The risk of removing a group now. Its leftovers count as possible only copies: whether the group
+/// that serves their slots has these keys is not checked until the leftovers are deleted.
 pub(crate) async fn risk_of_group(control: &Control, group: u16) -> Option<String> {
     risk_of_keys(control, group, || served_slots(control, group)).await
 }
