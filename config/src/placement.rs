@@ -6,17 +6,17 @@ use crate::validate::Findings;
 use crate::{Config, CrossSlotTransactions, DashboardConfig, list_items};
 
 impl Config {
-    /// The rules of `placement`.
+    /// The rules of the setting `placement`, with which a new slot table or product begins.
     #[must_use]
-    pub fn first_rules(&self) -> RuleSet {
+    pub fn initial_rules(&self) -> RuleSet {
         RuleSet::parse(list_items(&self.placement)).unwrap_or_default()
     }
 }
 
 impl DashboardConfig {
-    /// The rules of `placement`.
+    /// The rules of the setting `placement`, with which a new slot table or product begins.
     #[must_use]
-    pub fn first_rules(&self) -> RuleSet {
+    pub fn initial_rules(&self) -> RuleSet {
         RuleSet::parse(list_items(&self.placement)).unwrap_or_default()
     }
 }

@@ -188,7 +188,7 @@ fn settings(config: &DashboardConfig, model: Dashboard, security: &Security) -> 
     let password = passwords.into_iter().find(|password| !password.is_empty());
     DashboardSettings {
         model: Dashboard { open_port: config.open_port().unwrap_or_default(), ..model },
-        placement: config.first_rules(),
+        placement: config.initial_rules(),
         files: security.files.clone(),
         proxy_password: password.cloned().unwrap_or_default(),
         logins: logins(config),

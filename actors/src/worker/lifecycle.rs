@@ -66,7 +66,7 @@ impl Lifecycle {
 
     /// Waits until draining begins ([`Lifecycle::drain`]), not until the clients have left. Returns
     /// at once if it has begun.
-    pub async fn drained(&self) {
+    pub async fn wait_for_draining(&self) {
         // ORDER: the wait begins before the check, so that no notification in between is missed.
         let notified = self.draining.notified();
         if !self.is_draining() {

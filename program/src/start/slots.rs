@@ -94,7 +94,7 @@ impl Slots {
             audit: security.audit,
             config,
         };
-        let mut rules = settings.config.first_rules();
+        let mut rules = settings.config.initial_rules();
         let mut table = match self {
             Self::Spread { servers, database } => {
                 settings.database_initial = u16::try_from(database).context("use the database")?;

@@ -137,7 +137,7 @@ impl RegistrationTask {
         tokio::select! {
             biased;
             _ = stay.wait_for(|stay| *stay == Stay::Ended) => {}
-            () = self.deps.lifecycle.drained() => {}
+            () = self.deps.lifecycle.wait_for_draining() => {}
             () = self.run_sessions() => {}
         }
         self.end().await;

@@ -73,7 +73,7 @@ pub(super) async fn follow_patiently<T>(
             // Without its coordinator, a dashboard shows an earlier state. Such a report says
             // nothing about the progress, so it counts as a failed poll.
             Ok(report) if report.outdated_for.is_some() && failed_polls < FAILED_POLLS_MAX => {
-                failed_polls += 1
+                failed_polls += 1;
             }
             Ok(report) if report.outdated_for.is_some() => {
                 bail!("the dashboard has lost its coordinator, its work may continue later");
