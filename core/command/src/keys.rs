@@ -129,9 +129,9 @@ impl KeyRule {
 impl Command {
     /// Whether the argument with this index is a key in some of its requests. `None`: other arguments decide where its keys are.
     pub(crate) fn may_have_key_at(&self, index: usize) -> Option<bool> {
+        // COPY and MOVE can write to another database, so their positions do not tell all keys.
         let has_fixed_keys = matches!(self.key_rule, KeyRule::Single(_) | KeyRule::Specs)
             && !self.key_specs.is_empty()
-            // COPY and MOVE can write to another database, so their positions do not tell all keys.
             && !matches!(self.name(), "copy" | "move");
         if !has_fixed_keys {
             return None;

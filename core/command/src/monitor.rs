@@ -42,8 +42,8 @@ pub fn parse<T>(line: &[u8], visit: impl FnOnce(&MonitorLine<'_>) -> T) -> Optio
 #[must_use]
 pub fn may_concern_script(line: &[u8]) -> bool {
     let mut words = line.splitn(4, |byte| *byte == b' ').skip(2);
+    // The four letters after the opening quote cover all forms of EVAL and FCALL.
     words.next() == Some(b"lua]")
-        // The four letters after the opening quote cover all forms of EVAL and FCALL.
         || words.next().and_then(|request| request.get(1..5)).is_some_and(|name| {
             name.eq_ignore_ascii_case(b"eval") || name.eq_ignore_ascii_case(b"fcal")
         })

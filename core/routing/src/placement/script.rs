@@ -197,9 +197,9 @@ impl ScriptPlace {
     pub fn covers(&self, call: DeclaredKeys<'_>) -> bool {
         let is_alike = || {
             let has_tag = |key| hashed_without_rules(key).len() < key.len();
+            // `>=` on booleans: a place without a hash tag does not cover a call with one.
             namespace_of(&self.key)
                 .map_or(self.key == call.first, |namespace| call.first.starts_with(namespace))
-                // `>=` on booleans: a place without a hash tag does not cover a call with one.
                 && has_tag(&self.key) >= has_tag(call.first)
         };
         self.database == ALL_DATABASES
