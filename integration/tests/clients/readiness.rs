@@ -131,6 +131,8 @@ fn merge_computes_the_results_of_one_server() {
             "SINTERCARD 3 {xa}s {a}s",
             "ZUNION 2 {xa}z {a}z WITHSCORES",
             "ZUNION 3 {xa}z {a}z {xa}s WEIGHTS 2 3 0.5 AGGREGATE MAX WITHSCORES",
+            "ZUNION 2 {xa}z {a}z WEIGHTS 0 -0",
+            "ZUNION 2 {xa}z {a}z WEIGHTS -0 0",
             "ZUNION 2 {xa}z {a}z WEIGHTS 1",
             "ZUNION 2 {xa}z {a}z AGGREGATE NOSUCH",
             "ZINTER 3 {xa}z {a}z {a}zd WITHSCORES",

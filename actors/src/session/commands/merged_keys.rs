@@ -20,6 +20,8 @@ mod sort;
 mod sorted_sets;
 mod streams;
 
+use std::cmp::Ordering;
+
 use bytes::Bytes;
 use command::Access;
 use resp::value::Value;
@@ -148,4 +150,9 @@ fn numbered(args: &Words) -> Merged<(&Words, &Words)> {
     let count = count.and_then(|count| usize::try_from(count).ok()).filter(|count| *count > 0);
     let rest = args.get(2..).unwrap_or_default();
     rest.split_at_checked(count.ok_or(Failure::Arguments)?).ok_or(Failure::Arguments)
+}
+
+/// Orders two scores as Redis does: -0 equals 0, unlike with [`f64::total_cmp`]. No score is NaN.
+fn compare_scores(one: f64, other: f64) -> Ordering {
+    one.partial_cmp(&other).unwrap_or(Ordering::Equal)
 }

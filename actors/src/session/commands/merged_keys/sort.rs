@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 
 use resp::value::Value;
 
-use super::{Failure, Merged, Source, Words, parse_integer};
+use super::{Failure, Merged, Source, Words, compare_scores, parse_integer};
 use crate::session::reply_writer::ReplyWriter;
 
 /// The error of Redis for a weight that is not a number.
@@ -192,7 +192,7 @@ fn sorted(
         });
         scored.push((score?, element));
     }
-    scored.sort_by(|a, b| directed(a.0.total_cmp(&b.0).then_with(|| a.1.cmp(&b.1))));
+    scored.sort_by(|a, b| directed(compare_scores(a.0, b.0).then_with(|| a.1.cmp(&b.1))));
     Some(scored.into_iter().map(|(_, element)| element).collect())
 }
 
@@ -216,6 +216,7 @@ mod tests {
         check(&pairs, false, true, "a b c d");
         check(&pairs, true, false, "c d a b");
         check(&[("b", Some("1")), ("a", Some("1"))], false, false, "a b");
+        check(&[("b", Some("-0")), ("a", Some("0"))], false, false, "a b");
         assert!(sorted(vec![(vec![b'a'], Some(vec![b'x']))], false, false).is_none());
     }
 

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use command::Protocol;
 
-use super::{Failure, Merged, Source, Words, numbered};
+use super::{Failure, Merged, Source, Words, compare_scores, numbered};
 use crate::session::reply_writer::ReplyWriter;
 
 type Members = HashMap<Vec<u8>, f64>;
@@ -95,7 +95,7 @@ pub(super) async fn merge(
         });
     }
     let mut merged: Vec<_> = merged.unwrap_or_default().into_iter().collect();
-    merged.sort_by(|a, b| a.1.total_cmp(&b.1).then_with(|| a.0.cmp(&b.0)));
+    merged.sort_by(|a, b| compare_scores(a.1, b.1).then_with(|| a.0.cmp(&b.0)));
     write(&merged, options.with_scores, reply);
     Ok(())
 }
