@@ -97,7 +97,11 @@ pub(crate) async fn move_keys(transfer: &KeyTransfer) -> Result<Transferred, Ser
         blocked_for: Duration::ZERO,
     };
     for (database, key, size) in transfer.notes.blocking.first() {
-        bulk.classify(database, key, size).await?;
+        // A key below the operator's threshold moves in a batch when the scan of its database finds
+        // it. It must not wait for a batch now, because a batch only knows one database.
+        if size > options.big_key_bytes {
+            bulk.classify(database, key, size).await?;
+        }
     }
     if bulk.move_big().await? == Transferred::Interrupted {
         return Ok(Transferred::Interrupted);
