@@ -36,5 +36,24 @@ pub fn replace(mut file: &File, temporary: &Path, path: &Path, bytes: &[u8]) -> 
     file.sync_all()?;
     fs::rename(temporary, path)?;
     // The rename only survives a crash when the directory is synced, too.
-    File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
+    File::open(directory_of(path))?.sync_all()
+}
+
+/// The directory that contains a file. The parent of a bare name is empty, and cannot be opened.
+fn directory_of(path: &Path) -> &Path {
+    match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bare_name_is_in_the_current_directory() {
+        assert_eq!(directory_of(Path::new("slots.json")), Path::new("."));
+        assert_eq!(directory_of(Path::new("/state/slots.json")), Path::new("/state"));
+    }
 }
