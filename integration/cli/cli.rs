@@ -443,6 +443,7 @@ fn completions_are_available_for_all_shells() {
 fn all_commands_have_a_manual_page() {
     for (arguments, title, content) in [
         (vec!["man"], "keyway", "Valkey"),
+        (vec!["man", "setup"], "keyway-setup", "machine"),
         (vec!["man", "proxy"], "keyway-proxy", "fillslots"),
         (vec!["man", "admin"], "keyway-admin", "loglevel"),
         (vec!["man", "check"], "keyway-check", "standard input"),

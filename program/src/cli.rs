@@ -184,8 +184,10 @@ pub(crate) enum Command {
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum Page {
     Serve,
+    Setup,
     Proxy,
     Dashboard,
+    Ha,
     Admin,
     Check,
     Metrics,
