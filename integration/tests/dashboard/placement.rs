@@ -214,6 +214,36 @@ fn an_interrupted_change_waits_for_the_keys_of_primaries_that_have_restarted_emp
     count_jobs(&proxy, 2);
 }
 
+#[test]
+fn an_interrupted_change_waits_for_the_choice_between_two_copies_of_a_group() {
+    let dir = TempDir::new().unwrap();
+    let primaries = [(); 2].map(|()| RedisServer::start());
+    let replicas =
+        primaries.each_ref().map(|primary| RedisServer::options().replica_of(primary).start());
+    let mut dashboard = KeywayDashboard::in_directory(dir.path());
+    assert!(routing::slot_of(b"xa").index() < 512, "the jobs must move to the first group");
+    let proxy = interrupt_change(&mut dashboard, [&primaries, &replicas], "job:*=xa");
+    for primary in &primaries {
+        primary.client().command(&["CLIENT", "UNPAUSE"]);
+    }
+
+    // One job has moved, and only the replica of the target still has it.
+    let mut jobs = (0..200).map(|id| format!("job:{id}"));
+    let moved = jobs.find(|job| routing::slot_of(job.as_bytes()).index() >= 512).unwrap();
+    primaries[1].client().command(&["DEL", &moved]);
+    replicas[0].client().command(&["REPLICAOF", "NO", "ONE"]);
+    replicas[0].client().command(&["SET", &moved, "1"]);
+
+    dashboard = KeywayDashboard::in_directory(dir.path());
+    dashboard.log().wait_for("may have keys of group 1 that the primary lacks");
+    let promotion = json!({"order": "promote", "group": 1, "addr": replicas[0].addr()});
+    dashboard.confirm(&promotion).unwrap();
+    dashboard.wait_product("it has the rule", DEADLINE, |product| {
+        product["placement"] == json!({"rules": ["job:*=xa"]})
+    });
+    count_jobs(&proxy, 2);
+}
+
 /// Holds the next attempt to resume a change at its read of the store, until two messages were received.
 #[derive(Debug, Default)]
 struct HoldResume(Mutex<Option<SyncSender<()>>>);

@@ -15,7 +15,9 @@ use transfer::{KeyTransfer, SlotPrimaries, TransferContext, TransferObserver, Tr
 use super::Control;
 use crate::clients::servers::StateError;
 use crate::error::{DashboardError, Result};
-use crate::product::{Batch, Position, PrimaryState, Product, Refusal, is_promoting, slot_set};
+use crate::product::{
+    Batch, Position, PrimaryState, Product, Refusal, ReplicaState, is_promoting, slot_set,
+};
 
 /// The processes that were the primaries of some groups, and had their data. This value cannot outlast the
 /// term of its leader.
@@ -43,6 +45,11 @@ enum PrimaryError {
          group first"
     )]
     MayLackData { group: u16, addr: BackendAddr },
+    #[error(
+        "{addr} may have keys of group {group} that the primary lacks: synchronize, promote or \
+         remove it first"
+    )]
+    OtherCopy { group: u16, addr: String },
 }
 
 impl From<PrimaryError> for DashboardError {
@@ -136,6 +143,28 @@ impl CheckedPrimaries<'_> {
             None => product.primary(group).unwrap_or_default(),
         };
         SlotPrimaries::of(product.slots().iter().map(|slot| addr(slot.group_id)))
+    }
+
+    /// Fails while an operator has to choose between a primary and another server of its group.
+    ///
+    /// An interrupted transfer may have left its first keys only on the other server, for example
+    /// if a power failure has shortened the primary's file. If the transfer continued, its further
+    /// keys would only be on the primary, and either choice would lose keys.
+    pub(crate) async fn check_no_other_copy(&self) -> Result<()> {
+        for group in self.by_group.keys().copied() {
+            let unasked = self.replicas_in_state(group, &ReplicaState::Unasked);
+            self.control.servers.refresh(unasked).await;
+            if let Some(addr) = self.replicas_in_state(group, &ReplicaState::OnlyCopy).pop() {
+                return Err(PrimaryError::OtherCopy { group, addr }.into());
+            }
+        }
+        Ok(())
+    }
+
+    fn replicas_in_state(&self, group: u16, wanted: &ReplicaState) -> Vec<String> {
+        let Some(compared) = self.control.comparison(group) else { return Vec::new() };
+        let matching = compared.replicas.iter().filter(|(_, state)| state == wanted);
+        matching.map(|(addr, _)| addr.clone()).collect()
     }
 
     /// Whether the product has another primary for one of the groups.
