@@ -105,7 +105,10 @@ pub(crate) async fn accept(
     let run = moves.add(record);
     run.warning.replace(warning);
     drop(reserved);
-    if let Err(error) = moves.save().await {
+    run.is_being_accepted.set(true);
+    let saved = moves.save().await;
+    run.is_being_accepted.set(false);
+    if let Err(error) = saved {
         let id = run.record.borrow().id;
         moves.remove(id);
         return Err(error.into());

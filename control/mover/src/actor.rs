@@ -390,8 +390,11 @@ impl MoverActor {
             return;
         }
         let runs = self.moves.runs();
-        let is_queued =
-            |run: &&Rc<Run>| !run.is_running.get() && run.record.borrow().ended_at.is_none();
+        let is_queued = |run: &&Rc<Run>| {
+            !run.is_being_accepted.get()
+                && !run.is_running.get()
+                && run.record.borrow().ended_at.is_none()
+        };
         // After a restart there may be several started moves, because a move runs while an earlier
         // one waits for slots. They may have locked slots, so none of them waits for its turn.
         for run in runs.iter().filter(is_queued).filter(|run| run.record.borrow().has_begun()) {

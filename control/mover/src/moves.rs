@@ -142,6 +142,9 @@ pub(crate) struct Run {
     /// The change that is being saved. Not in effect yet.
     requested: Cell<Option<MoveControl>>,
     pub(crate) rate: RefCell<Rate>,
+    /// The move is being saved for the first time. It must not start yet: if the save fails, the
+    /// move is refused, and no journal would know its migrating slots.
+    pub(crate) is_being_accepted: Cell<bool>,
     pub(crate) is_running: Cell<bool>,
     /// The proxy that has taken over this move.
     pub(crate) adopter: RefCell<Option<String>>,
@@ -380,6 +383,7 @@ impl Run {
             controlling: Mutex::new(()),
             requested: Cell::new(None),
             rate: RefCell::new(Rate::default()),
+            is_being_accepted: Cell::new(false),
             is_running: Cell::new(false),
             adopter: RefCell::new(None),
         }
