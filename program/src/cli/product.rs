@@ -13,7 +13,7 @@ use super::values::{self, GroupOrHost, Place, bytes, slots, switch, word};
 pub(crate) enum ProductCommand {
     /// Show groups, proxies, migrations and problems of the product
     Status,
-    /// Succeed only if a machine may stop now; for scripts
+    /// Succeed only if no process is down or behind; for scripts that stop a machine
     ///
     /// All primaries must serve, and all replicas must have their keys. All proxies, dashboards and
     /// members of the coordinator must answer. No slot may move, and no server may be in maintenance.

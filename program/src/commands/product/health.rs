@@ -1,4 +1,4 @@
-//! `keyway admin health`: whether the product has all its redundancy, so that one machine may stop.
+//! `keyway admin health`: whether no process of the product is down or behind, so that the upkeep of a machine may begin.
 //!
 //! Problems that a stopped machine does not make worse do not count, such as a full server or a missing backup: the upkeep of a
 //! machine may be their remedy.
@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::Client;
 use super::machines::is_on;
 use crate::cli::HealthArgs;
-use crate::commands::slots::show;
+use crate::commands::slots::{show, warn};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -41,11 +41,15 @@ pub(super) async fn run(dashboard: &Client<'_>, args: &HealthArgs) -> Result<Str
     let deadline = Instant::now() + Duration::from_secs(args.wait.into());
     let mut last_line = String::new();
     loop {
-        let obstacles = match dashboard.product().await {
-            Ok(report) => Check { report: &report, args }.obstacles(),
+        let report = dashboard.product().await;
+        let obstacles = match &report {
+            Ok(report) => Check { report, args }.obstacles(),
             Err(error) => vec![format!("the state is unknown: {error:#}")],
         };
         let Some(first) = obstacles.first() else {
+            for group in report.iter().flat_map(groups_without_replica) {
+                warn(&format!("group {group} has no replica: it is down while its server is"));
+            }
             return Ok("the product is healthy".to_owned());
         };
         if Instant::now() >= deadline {
@@ -57,6 +61,13 @@ pub(super) async fn run(dashboard: &Client<'_>, args: &HealthArgs) -> Result<Str
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// The groups that have slots, but only one server. They are no obstacle, because waiting does not
+/// give them a replica, and their machines need upkeep, too.
+fn groups_without_replica(report: &ProductReport) -> Vec<u16> {
+    let is_alone = |group: &&GroupReport| group.servers.len() == 1 && !group.slots.is_empty();
+    report.groups.iter().filter(is_alone).map(|group| group.id).collect()
 }
 
 struct Check<'c> {
@@ -179,6 +190,16 @@ mod tests {
         assert_eq!(obstacles(&report, &["::2"]), 0);
         add_problem(&mut report, ProblemKind::OnlyCopy, "rediss://[::2]:6382 has the only copy");
         assert_eq!(obstacles(&report, &["::2"]), 1);
+    }
+
+    #[test]
+    fn a_group_with_slots_and_one_server_is_named() {
+        let mut report = healthy();
+        report.groups[0].slots = admin_api::SlotSet::of([routing::slot_of(b"key")]);
+        assert_eq!(groups_without_replica(&report), [0_u16; 0]);
+        report.groups[0].servers.pop();
+        assert_eq!(groups_without_replica(&report), [0]);
+        assert_eq!(obstacles(&report, &[]), 0);
     }
 
     #[test]
