@@ -102,7 +102,8 @@ impl Shared {
     pub fn placement_problem(&self) -> Option<String> {
         if locked(&self.placement.rules).next.is_some() {
             let text = "a change of the placement rules is not complete, so requests for some keys \
-                        wait or fail: if this stays, repeat the command";
+                        wait or fail: if this stays, solve the problems of the groups, and repeat \
+                        the command";
             return Some(text.to_owned());
         }
         let misplaced = locked(&self.placement.misplaced).clone();

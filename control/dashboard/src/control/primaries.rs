@@ -71,6 +71,23 @@ impl Control {
         Ok(CheckedPrimaries { control: self, by_group })
     }
 
+    /// Fails while an operator has to choose between the primary of a group and another server of
+    /// it. No keys may move into such a group.
+    ///
+    /// An interrupted transfer may have left its first keys only on the other server, for example
+    /// if a power failure has shortened the primary's file. If the transfer continued, its further
+    /// keys would only be on the primary, and either choice would lose keys.
+    pub(crate) async fn check_no_other_copy(&self, group: u16) -> Result<()> {
+        let Some(compared) = self.comparison(group) else { return Ok(()) };
+        let unasked = compared.replicas.iter().filter(|(_, state)| *state == ReplicaState::Unasked);
+        self.servers.refresh(unasked.map(|(addr, _)| addr.clone()).collect()).await;
+        let compared = self.comparison(group).unwrap_or(compared);
+        match compared.other_copy() {
+            Some(addr) => Err(PrimaryError::OtherCopy { group, addr: addr.to_owned() }.into()),
+            None => Ok(()),
+        }
+    }
+
     async fn check_primary(&self, group: u16) -> Result<Process, PrimaryError> {
         let addr = self.primary_addr(group).ok_or(PrimaryError::NoServer { group })?;
         let state = self
@@ -145,26 +162,12 @@ impl CheckedPrimaries<'_> {
         SlotPrimaries::of(product.slots().iter().map(|slot| addr(slot.group_id)))
     }
 
-    /// Fails while an operator has to choose between a primary and another server of its group.
-    ///
-    /// An interrupted transfer may have left its first keys only on the other server, for example
-    /// if a power failure has shortened the primary's file. If the transfer continued, its further
-    /// keys would only be on the primary, and either choice would lose keys.
-    pub(crate) async fn check_no_other_copy(&self) -> Result<()> {
-        for group in self.by_group.keys().copied() {
-            let unasked = self.replicas_in_state(group, &ReplicaState::Unasked);
-            self.control.servers.refresh(unasked).await;
-            if let Some(addr) = self.replicas_in_state(group, &ReplicaState::OnlyCopy).pop() {
-                return Err(PrimaryError::OtherCopy { group, addr }.into());
-            }
+    /// Like [`Control::check_no_other_copy`], for all of these groups.
+    pub(crate) async fn check_no_other_copies(&self) -> Result<()> {
+        for group in self.by_group.keys() {
+            self.control.check_no_other_copy(*group).await?;
         }
         Ok(())
-    }
-
-    fn replicas_in_state(&self, group: u16, wanted: &ReplicaState) -> Vec<String> {
-        let Some(compared) = self.control.comparison(group) else { return Vec::new() };
-        let matching = compared.replicas.iter().filter(|(_, state)| state == wanted);
-        matching.map(|(addr, _)| addr.clone()).collect()
     }
 
     /// Whether the product has another primary for one of the groups.

@@ -74,7 +74,7 @@ async fn resume(control: &Control) -> Result<(), String> {
             control.store_document(Document::ConfirmedRules, &pending).await?;
         }
         let checked = control.check_primaries(searched_groups(&before)).await?;
-        checked.check_no_other_copy().await?;
+        checked.check_no_other_copies().await?;
         let check_driver = &|| checked.check_settled().map_err(String::from);
         let change = RuleChange {
             old: &pending.rules,

@@ -85,6 +85,7 @@ impl Migrations {
 
     async fn choose<'c>(&'c self, batch: Batch, running: &Rc<Running>) -> Result<CopyPart<'c>> {
         let primaries = self.control.check_primaries([batch.source, batch.target]).await?;
+        self.control.check_no_other_copy(batch.target).await?;
         let transfer = self
             .transfer(&primaries, &batch, running)
             .ok_or_else(|| of_server("the slots are offline"))?;

@@ -100,6 +100,7 @@ impl Migrations {
             return Ok(None);
         }
         let primaries = control.check_primaries([batch.source, batch.target]).await?;
+        control.check_no_other_copy(batch.target).await?;
         let transfer = self.transfer(&primaries, batch, running);
         // INVARIANT D-11. The leftovers of an earlier copy are deleted first. Once the target has
         // live keys of these slots, their deletion would remove those, too.
@@ -211,6 +212,9 @@ impl Migrations {
                 self.check_servers(&groups).await?;
             }
             let primaries = control.check_primaries(groups).await?;
+            if !is_cancelled {
+                control.check_no_other_copy(batch.target).await?;
+            }
             running.has_new_rates.set(false);
             let transfer = self.transfer(&primaries, batch, running);
             let transfer = transfer.ok_or_else(|| of_server("the slots are offline"))?;

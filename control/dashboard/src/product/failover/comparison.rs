@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinator::codis3::SyncState;
 
 use super::decide::choice::{Candidate, NoCandidate};
-use super::lineage::{Coverage, Lineage};
+use super::lineage::{Coverage, Lineage, Standing};
 use super::obstacle::Obstacle;
 use super::order::{Permit, Proof};
 
@@ -122,6 +122,21 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
+    /// A server that may have keys which the primary lacks. A former replica that is kept also
+    /// counts while it is silent or loading, because it will return with those keys.
+    pub(crate) fn other_copy(&self) -> Option<&str> {
+        let may_have_more = |addr: &str, state: &ReplicaState| match state {
+            ReplicaState::OnlyCopy => true,
+            ReplicaState::Silent | ReplicaState::Loading => {
+                let known = self.lineage.server(addr);
+                known.standing == Standing::Kept && !known.run_id.is_empty()
+            }
+            _ => false,
+        };
+        let (addr, _) = self.replicas.iter().find(|(addr, state)| may_have_more(addr, state))?;
+        Some(addr)
+    }
+
     /// The candidate, if its promotion may be printed as the remedy.
     pub(crate) fn lossless_successor(&self) -> Option<&str> {
         let candidate = self.candidate.as_ref().ok()?;

@@ -421,3 +421,15 @@ fn a_replica_that_was_only_seen_without_a_connection_keeps_the_data() {
     assert_eq!(compared.primary, PrimaryState::Lost);
     assert!(compared.steps.contains(&RoleStep::Park(R.to_owned())));
 }
+
+#[test]
+fn a_replica_with_its_own_writes_is_another_copy_also_while_it_is_silent() {
+    let mut world = World::new();
+    assert_eq!(world.look().other_copy(), None);
+    world.states.remove(S);
+    assert_eq!(world.look().other_copy(), None, "the primary has all its writes");
+    world.set(R, primary("r1", "x", 900, &left_at(500)));
+    assert_eq!(world.look().other_copy(), Some(R));
+    world.states.remove(R);
+    assert_eq!(world.look().other_copy(), Some(R));
+}
