@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use coordinator::codis3::SyncState;
-
 use crate::control::guard::{self, Consent, copies};
 use crate::control::{Control, all_slots, strict};
 use crate::error::Result;
@@ -11,10 +9,7 @@ use crate::operations::{new_servers, roles};
 use crate::product::{Refusal, plan_import};
 
 pub(crate) async fn cancel_synchronization(control: &Control, addr: &str) -> Result<()> {
-    let unknown = || Refusal::new(format!("no group has the server {addr}"));
-    control
-        .change_one(|product| product.set_sync_state(addr, SyncState::Nothing).ok_or_else(unknown))
-        .await
+    control.change_one(|product| product.cancel_synchronization(addr)).await
 }
 
 pub(crate) async fn add_replica(

@@ -205,10 +205,22 @@ impl Product {
         Some(ProductChange::Group(group))
     }
 
-    /// Notes whether proxies may have an older version of a group.
+    /// Removes the request for the synchronization of a server.
+    ///
+    /// # Errors
+    /// No group has the server, or its group promotes a replica. The change has a copy of the whole
+    /// group, which could undo the next step of that promotion.
+    pub fn cancel_synchronization(&self, addr: &str) -> Result<ProductChange, Refusal> {
+        let unknown = || Refusal::new(format!("no group has the server {addr}"));
+        self.idle_group(self.group_of_server(addr).ok_or_else(unknown)?.id)?;
+        self.set_sync_state(addr, SyncState::Nothing).ok_or_else(unknown)
+    }
+
+    /// Notes whether proxies may have an older version of a group. A group that promotes a replica
+    /// stays as it is.
     #[must_use]
     pub fn set_out_of_sync(&self, id: u16, is_out_of_sync: bool) -> Option<ProductChange> {
-        let group = self.group(id).filter(|group| group.out_of_sync != is_out_of_sync)?;
+        let group = self.idle_group(id).ok().filter(|group| group.out_of_sync != is_out_of_sync)?;
         Some(ProductChange::Group(Group { out_of_sync: is_out_of_sync, ..group.clone() }))
     }
 

@@ -157,6 +157,15 @@ fn a_promotion_locks_the_slots_of_its_group() {
 }
 
 #[test]
+fn only_its_promotion_changes_a_group_that_promotes() {
+    let mut product = assigned(&[1023]);
+    assert!(product.cancel_synchronization("10.0.0.1:6380").is_ok());
+    product.apply(&[begin_promotion(&product, 1, "10.0.0.1:6380", Cause::Planned).unwrap()]);
+    assert!(product.cancel_synchronization("10.0.0.1:6380").is_err());
+    assert!([true, false].iter().all(|mark| product.set_out_of_sync(1, *mark).is_none()));
+}
+
+#[test]
 fn a_lost_primary_can_be_replaced_while_its_slots_migrate() {
     let check = |group: u16, state: ActionState, keeps_target: bool, allowed: &[Cause]| {
         let mut product = assigned(&[511, 1023]);
