@@ -96,11 +96,14 @@ pub(crate) struct Servers {
     mode: ConnMode,
     /// The client, if its requests are to be dropped when it gives up while their slots are held.
     client: Option<ReplyTo>,
+    /// When the command began. The client has waited since then, also in a second attempt.
+    begun_ms: u64,
 }
 
 impl Servers {
     pub(crate) fn new(worker: &Rc<Worker>, router: &Addr<RouterActor>, mode: ConnMode) -> Self {
-        Self { worker: Rc::clone(worker), router: router.clone(), mode, client: None }
+        let begun_ms = worker.clock.now_ms();
+        Self { worker: Rc::clone(worker), router: router.clone(), mode, client: None, begun_ms }
     }
 
     pub(crate) fn for_client(self, client: &ReplyTo) -> Self {
@@ -384,7 +387,6 @@ impl Servers {
         may_split: bool,
     ) -> Result<Vec<Reservation>, RequestFailure> {
         let rule_changes = || Some(self.worker.servers.rule_changes.get());
-        let since_ms = self.worker.clock.now_ms();
         let reserve = || ReserveSlots {
             slots: if keys.names.is_empty() {
                 vec![self.worker.with_slots(self.mode.database, |slots| slots.slot_without_key())]
@@ -396,7 +398,7 @@ impl Servers {
         };
         let reservations = self.until_not_held(reserve).await?;
         // INVARIANT R-8: a request is not sent if its client has given up while it was held.
-        if self.client.as_ref().is_some_and(|client| client.has_given_up(since_ms)) {
+        if self.client.as_ref().is_some_and(|client| client.has_given_up(self.begun_ms)) {
             self.worker.counters.abandoned_requests_total.add(1);
             return Err(RequestFailure::HeldTooLong);
         }

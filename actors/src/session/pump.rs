@@ -263,7 +263,10 @@ impl SessionActor {
     fn watch_held_client(&mut self, cx: &mut TaskContext<'_>) {
         let has_waited =
             self.client.record.has_waited(WATCHED_AFTER_MS, self.worker.clock.now_ms());
-        if (has_waited || self.worker.servers.is_holding.get())
+        // A command on its own connection may meet a primary that hangs, and begin again after the
+        // failover. Nothing wakes the session until then, so it watches from the start.
+        let runs_alone = self.client.record.runs_alone.get();
+        if (has_waited || runs_alone || self.worker.servers.is_holding.get())
             && self.phase == Phase::Open
             && !self.input.is_half_closed
             && self.input.partial.is_empty()

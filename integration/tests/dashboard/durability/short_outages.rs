@@ -146,6 +146,20 @@ fn a_write_whose_client_has_given_up_is_not_sent_after_a_failover() {
     check_abandoned_writes(&mut scene, |scene| scene.dashboard.thaw());
 }
 
+/// The transaction is on its way when the primary hangs, and begins again with the successor.
+#[test]
+fn a_transaction_whose_client_has_given_up_is_not_sent_in_its_second_attempt() {
+    let timer = ("KEYWAY_DASHBOARD_FAILOVER_AFTER", "3s");
+    let mut scene = start_with("on", &[timer, LONG_HOLD], RedisServer::options());
+    scene.servers[0].freeze();
+    let mut client = scene.send("MULTI;PING;SET {x}late 1;EXEC");
+    let_pass(PATIENCE);
+    client.close_write();
+    wait_primary(&scene, 1);
+    client.read_to_close();
+    assert_eq!(scene.ask("EXISTS {x}late"), ":0");
+}
+
 #[test]
 fn nor_is_it_after_a_planned_promotion() {
     let timeout = ("KEYWAY_DASHBOARD_PROMOTION_TIMEOUT", "20s");
