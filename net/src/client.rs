@@ -88,6 +88,13 @@ impl ClientError {
         reply.starts_with("ERR max number of clients")
     }
 
+    /// Whether the server has closed a new connection before its TLS handshake. It does that at
+    /// its `maxclients`, but also if it crashes at that moment.
+    #[must_use]
+    pub fn may_be_server_full(&self) -> bool {
+        matches!(self, Self::Io(error) if error.to_string().starts_with(crate::tls::MAY_BE_FULL))
+    }
+
     /// Whether the server refuses the credentials, or requires a password and received none.
     #[must_use]
     pub fn is_password_refused(&self) -> bool {

@@ -135,6 +135,25 @@ fn a_primary_at_its_maxclients_is_not_replaced() {
     assert_eq!(replica.info("replication", "role").as_deref(), Some("slave"));
 }
 
+/// A library would send the write again after a disconnection, and the server would execute it again.
+#[test]
+fn a_write_that_a_full_primary_cannot_confirm_does_not_disconnect_its_client() {
+    let scene = Scene::start(&[("BACKEND_TLS", "true"), ("FAILOVER", "on")]);
+    let options = RedisServer::options().tls(&scene.own);
+    let primary = options.clone().start();
+    let _replica = options.replica_of(&primary).start();
+    let proxy = scene.proxy("backend_tls = true\nserver_failures = \"disconnect\"");
+    scene.admin(&format!("group add {}", primary.addr())).expect("it is added");
+    wait_until("writes are durable", DEADLINE, || scene.admin("durability on"));
+    let mut client = proxy.tls_client(&scene.own);
+    assert_eq!(client.text(&["GET", "count"]), "$-1\r\n");
+
+    integration::log::note_fault();
+    assert_eq!(primary.client().text(&["CONFIG", "SET", "maxclients", "1"]), "+OK\r\n");
+    let reply = client.text(&["INCR", "count"]);
+    assert!(reply.starts_with('-') && reply.contains("executed"), "{reply}");
+}
+
 #[test]
 fn https_requires_valid_certificates() {
     let scene = Scene::start(&[]);

@@ -34,6 +34,10 @@ const LONG_TIME: Duration = Duration::from_secs(30);
 const EAGER_QUESTIONS: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
+/// A server that closes so many new connections in a row before their TLS handshake is full. One
+/// that has crashed would refuse the next connection instead.
+const EARLY_CLOSES_MAX: u32 = 5;
+
 /// How long a replaced primary may take to tell its position. After a failover, it does not answer.
 const OLD_PRIMARY_TIME: Duration = Duration::from_millis(500);
 
@@ -274,6 +278,7 @@ impl Confirmer {
     /// The goal of the current confirmation. The first call asks the server that has executed the writes.
     async fn goal(&self) -> Option<Position> {
         let (server, run_id) = self.origin.clone();
+        let mut early_closes = 0;
         while self.goal.borrow().is_none() {
             let was_open = self.gate.pool(&server).is_open();
             match self.info(&server, run_id.as_ref(), "replication").await {
@@ -290,6 +295,17 @@ impl Confirmer {
                 Err(ClientError::Refused { reply, .. }) => {
                     report(&self.worker, &server, format!("it does not confirm writes: {reply}"));
                     break;
+                }
+                // A full server has not ended, and must not count as lost: its clients would be
+                // disconnected, and each request that they send again would be executed again.
+                Err(error) if error.may_be_server_full() => {
+                    early_closes += 1;
+                    if early_closes == EARLY_CLOSES_MAX {
+                        let cause = format!("it does not confirm writes: {error}");
+                        report(&self.worker, &server, cause);
+                        break;
+                    }
+                    sleep(PAUSE_MAX).await;
                 }
                 Err(_) => {
                     self.is_primary_lost.set(true);
