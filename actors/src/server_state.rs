@@ -7,6 +7,7 @@ pub(crate) mod busy_servers;
 pub mod connection_name;
 pub mod expected_primaries;
 pub(crate) mod gates;
+pub(crate) mod handshakes;
 pub(crate) mod idle_conns;
 pub mod in_sync;
 pub mod primary_losses;

@@ -80,7 +80,6 @@ impl DedicatedConn {
         key: ConnKey,
         reservation: Reservation,
     ) -> Result<Self, RequestFailure> {
-        let limit = worker.settings.config.backend_connect_timeout;
         // Another connection, also of another worker, may have found that the server has become a replica.
         let demotion = worker.shared.redirects.demotions.of(&key.0);
         let idle = std::iter::from_fn(|| worker.servers.idle_conns.take(&key))
@@ -94,7 +93,7 @@ impl DedicatedConn {
             // when the reservation is recalled.
             None => tokio::select! {
                 biased;
-                conn = open_conn(&worker, &key.0, key.1, limit) => conn?,
+                conn = open_in_turn(&worker, &key) => conn?,
                 _ = reservation.recalled(Recall::Drop) => return Err(RequestFailure::BackendDown),
             },
         };
@@ -448,6 +447,17 @@ async fn check_accepted(client: &mut RedisClient) -> Result<(), ClientError> {
             Err(error)
         }
         _ => Ok(()),
+    }
+}
+
+/// Opens a connection for one client. With TLS, only a few are opened at a time.
+async fn open_in_turn(worker: &Worker, (addr, mode): &ConnKey) -> Result<OpenConn, RequestFailure> {
+    let limit = worker.settings.config.backend_connect_timeout;
+    let opening = Box::pin(open_conn(worker, addr, *mode, limit));
+    if net::socket::uses_tls(addr) {
+        worker.servers.handshakes.in_turn(addr, opening).await
+    } else {
+        opening.await
     }
 }
 

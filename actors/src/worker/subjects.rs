@@ -17,6 +17,7 @@ use crate::message::route_batch::RouteBatch;
 use crate::scripts::LoadedScripts;
 use crate::server_state::bulk_conns::BulkConns;
 use crate::server_state::gates::Gates;
+use crate::server_state::handshakes::Handshakes;
 use crate::server_state::idle_conns::IdleConns;
 use crate::server_state::processes::Processes;
 use crate::server_state::script_observers::ScriptObservers;
@@ -73,6 +74,7 @@ pub(crate) struct WorkerServers {
     pub(crate) is_cluster: bool,
     /// Idle connections for single clients.
     pub(crate) idle_conns: IdleConns,
+    pub(crate) handshakes: Handshakes,
     /// The servers that have slots. The router updates them.
     pub(crate) with_slots: watch::Sender<Vec<BackendAddr>>,
     pub(crate) processes: Processes,
