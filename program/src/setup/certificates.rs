@@ -33,7 +33,7 @@ impl Authority {
     }
 
     fn generate(product: &str, earlier: Option<u32>) -> Result<Self> {
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let certificate = authority_parameters(product, earlier)?.self_signed(&key)?.pem();
         Ok(Self { certificate, key: key.serialize_pem() })
     }
@@ -106,7 +106,7 @@ fn sign(
     issuer: &Issuer<'_, KeyPair>,
 ) -> Result<()> {
     if identity.key.is_empty() {
-        identity.key = KeyPair::generate()?.serialize_pem();
+        identity.key = new_key()?.serialize_pem();
     }
     let mut own = parameters(&format!("Keyway {role}"), names, LIFETIME)?;
     own.is_ca = IsCa::ExplicitNoCa;
@@ -116,4 +116,9 @@ fn sign(
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     identity.certificate = own.signed_by(&KeyPair::from_pem(&identity.key)?, issuer)?.pem();
     Ok(())
+}
+
+/// The default of the library is P-384, with which a handshake costs a server twice as much time.
+fn new_key() -> Result<KeyPair> {
+    Ok(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?)
 }
