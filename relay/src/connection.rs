@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 use crate::copy::{Side, relay};
+use crate::endpoint_watch::EndpointWatch;
 use crate::endpoints::Chosen;
 use crate::service::Shared;
 use crate::stats::count;
@@ -24,14 +25,16 @@ pub(crate) async fn serve(client: TcpStream, shared: &Shared, config: &ServiceCo
     let stats = &shared.stats;
     let _open_client = stats.clients.open();
     // The state of the attempts is only allocated while they run.
-    let Some((server, _endpoint)) = Box::pin(connect_to_any(shared, config)).await else {
+    let Some((server, chosen)) = Box::pin(connect_to_any(shared, config)).await else {
         count(&stats.unserved, 1);
         return;
     };
     let _open_server = stats.servers.open();
     let client = Side::new(client, &stats.clients);
     let server = Side::new(server, &stats.servers);
-    relay(client, server, &shared.buffer, config.idle_timeout).await;
+    let watch = EndpointWatch::new(&chosen.0.stats, shared.limits.server_keepalive);
+    let watch = config.health_check.is_some().then_some(watch);
+    relay(client, server, &shared.buffer, config.idle_timeout, watch).await;
 }
 
 /// Connects to the first endpoint that accepts. Nothing was read from the client yet, so after a

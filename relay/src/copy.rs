@@ -17,6 +17,7 @@ use tokio::io::{AsyncRead as _, AsyncWrite as _, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
+use crate::endpoint_watch::EndpointWatch;
 use crate::stats::{SideStats, count};
 
 /// The most bytes of one read.
@@ -24,6 +25,9 @@ const BUFFER_BYTES: usize = 64 * 1024;
 
 /// The most reads of one direction before the other connections of the thread continue.
 const READS_PER_TURN: usize = 4;
+
+/// How often a connection looks at the health of its endpoint.
+const HEALTH_PERIOD: Duration = Duration::from_secs(3);
 
 /// The buffer of a thread.
 pub(crate) struct Buffer(RefCell<Box<[u8]>>);
@@ -135,14 +139,18 @@ impl Drop for Side<'_> {
 }
 
 /// Relays until both sides have ended, one has failed, or no byte has passed in either direction for `idle_timeout`.
+/// `endpoint` is `None` for a service without a health check.
 pub(crate) async fn relay(
     mut client: Side<'_>,
     mut server: Side<'_>,
     buffer: &Buffer,
     idle_timeout: Duration,
+    mut endpoint: Option<EndpointWatch<'_>>,
 ) {
+    let period = if endpoint.is_some() { HEALTH_PERIOD } else { idle_timeout };
     let mut last_progress = Instant::now();
-    let mut timer = pin!(sleep(idle_timeout));
+    let mut timer = pin!(sleep(idle_timeout.min(period)));
+    let mut is_abandoned = false;
     let is_normal = poll_fn(|cx| {
         let mut has_progress = false;
         let to_server = poll_direction(cx, &mut client, &mut server, buffer, &mut has_progress);
@@ -161,13 +169,21 @@ pub(crate) async fn relay(
             if remaining.is_zero() {
                 return Poll::Ready(!client.is_incomplete() && !server.is_incomplete());
             }
-            timer.set(sleep(remaining));
+            let is_unhealthy = endpoint.as_mut().is_some_and(|watch| watch.check(&server.socket));
+            // The client has ended its stream, and has probably given up. It must not keep its place
+            // under `connection_limit` for as long as the endpoint hangs.
+            is_abandoned = is_unhealthy && server.is_finished && last_progress.elapsed() >= period;
+            if is_abandoned {
+                return Poll::Ready(false);
+            }
+            timer.set(sleep(remaining.min(period)));
         }
         Poll::Pending
     })
     .await;
     client.ends_normally = is_normal;
-    server.ends_normally = is_normal;
+    // The stream of an abandoned connection is complete, and the endpoint may still read it later.
+    server.ends_normally = is_normal || is_abandoned;
 }
 
 /// Passes on what `source` has sent, and then its end as a half close. An error: `source` has failed.

@@ -13,6 +13,7 @@
 
 mod connection;
 mod copy;
+mod endpoint_watch;
 mod endpoints;
 mod health;
 mod probe;

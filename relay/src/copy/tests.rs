@@ -22,8 +22,13 @@ async fn through_relay(idle_timeout: Duration, peers: impl AsyncFnOnce(TcpStream
     let (to_server, server) = pair().await;
     let stats = SideStats::default();
     let buffer = Buffer::default();
-    let relayed =
-        relay(Side::new(from_client, &stats), Side::new(to_server, &stats), &buffer, idle_timeout);
+    let relayed = relay(
+        Side::new(from_client, &stats),
+        Side::new(to_server, &stats),
+        &buffer,
+        idle_timeout,
+        None,
+    );
     let all = async { tokio::join!(relayed, peers(client, server)) };
     tokio::time::timeout(LONG / 2, all).await.expect("the relay ends with its peers");
 }
@@ -85,7 +90,7 @@ async fn a_slow_receiver_gets_all_bytes_before_a_reset() {
     let stats = SideStats::default();
     let buffer = Buffer::default();
     let relayed =
-        relay(Side::new(from_client, &stats), Side::new(to_server, &stats), &buffer, LONG);
+        relay(Side::new(from_client, &stats), Side::new(to_server, &stats), &buffer, LONG, None);
     let peers = async {
         server.write_all(&sent).await.unwrap();
         while stats.received_bytes.load(Ordering::Relaxed) < sent.len() as u64 {
@@ -119,4 +124,22 @@ async fn a_silent_client_stays_while_its_server_sends() {
         assert_eq!(all_of(&mut client).await.unwrap(), b"");
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_client_that_has_left_an_unhealthy_endpoint_does_not_wait_for_the_idle_timeout() {
+    let (mut client, from_client) = pair().await;
+    let (to_server, mut server) = pair().await;
+    let endpoint = crate::stats::EndpointStats::new(server.local_addr().unwrap());
+    endpoint.set_healthy(Some(false));
+    client.write_all(b"request").await.unwrap();
+    client.shutdown().await.unwrap();
+    let stats = SideStats::default();
+    let buffer = Buffer::default();
+    let [client_side, server_side] = [from_client, to_server].map(|io| Side::new(io, &stats));
+    let watch = EndpointWatch::new(&endpoint, LONG);
+    let relayed = relay(client_side, server_side, &buffer, LONG, Some(watch));
+    tokio::time::timeout(LONG / 2, relayed).await.expect("the relay gives up");
+    assert_eq!(all_of(&mut client).await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
+    assert_eq!(all_of(&mut server).await.unwrap(), b"request");
 }
