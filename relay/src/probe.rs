@@ -18,8 +18,11 @@ use tokio::time::timeout;
 /// The size of one read, and of the longest line of Redis or packet of MySQL.
 const READ_BYTES: usize = 4096;
 
-/// The capabilities `CLIENT_PROTOCOL_41` and `CLIENT_SECURE_CONNECTION` of MySQL.
-const MYSQL_CAPABILITIES: u32 = 0x0200 | 0x8000;
+/// The capabilities `CLIENT_PROTOCOL_41`, `CLIENT_SECURE_CONNECTION` and `CLIENT_PLUGIN_AUTH` of
+/// MySQL. Without the last one, a server refuses users with another method of login, as all users
+/// of MySQL 9 have, instead of offering that method.
+const MYSQL_CAPABILITIES: u32 = 0x0200 | 0x8000 | 0x0008_0000;
+const MYSQL_LOGIN_METHOD: &[u8] = b"mysql_native_password\0";
 const MYSQL_PACKET_BYTES_MAX: u32 = 1 << 24;
 const MYSQL_UTF8: u8 = 33;
 const MYSQL_QUIT: u8 = 1;
@@ -44,10 +47,14 @@ pub(crate) enum ProbeError {
 }
 
 impl ProbeError {
-    /// Whether this process had no file for the check, which says nothing about the endpoint.
+    /// Whether this machine had no file, port or memory for the check, which says nothing about the
+    /// endpoint.
     pub(crate) fn is_local(&self) -> bool {
         let Self::Io(error) = self else { return false };
-        matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
+        matches!(
+            Errno::from_io_error(error),
+            Some(Errno::MFILE | Errno::NFILE | Errno::ADDRNOTAVAIL | Errno::NOBUFS | Errno::NOMEM)
+        )
     }
 
     /// With the beginning of an answer.
@@ -138,6 +145,7 @@ async fn log_in_to_mysql(mut stream: impl Stream, username: &str) -> Result<(), 
     login.extend(username.as_bytes());
     // The end of the name, and the length of the empty password.
     login.extend([0, 0]);
+    login.extend(MYSQL_LOGIN_METHOD);
     // The packets of a login are numbered: the greeting is 0, this one 1, the reply 2. A new
     // command begins at 0 again.
     write_mysql_packet(&mut stream, 1, &login).await?;
@@ -202,6 +210,12 @@ mod tests {
         let checker = Checker::Exchange { steps: steps.into() };
         assert_eq!(error_of(&checker, b"zaaab-ab").await, None);
         assert!(error_of(&checker, b"zaaab-a").await.unwrap().contains("action 2"));
+    }
+
+    #[test]
+    fn a_lack_of_local_ports_is_no_fault_of_the_endpoint() {
+        assert!(ProbeError::Io(Errno::ADDRNOTAVAIL.into()).is_local());
+        assert!(!ProbeError::Io(Errno::CONNREFUSED.into()).is_local());
     }
 
     #[tokio::test]
