@@ -209,6 +209,15 @@ fn checks_decide_between_main_and_backup_endpoints() {
 }
 
 #[test]
+fn a_service_that_relays_to_itself_is_refused() {
+    let port = free_port();
+    let file = json!({"static_services": [service("loop", port, &[port], &json!({}))]});
+    let output = Machine::new().command(file).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && text.contains("its own listener"), "{text}");
+}
+
+#[test]
 fn clients_beyond_the_limit_and_idle_ones_are_closed() {
     let (machine, server) = (Machine::new(), RedisServer::start());
     let (limited, impatient) = (free_port(), free_port());

@@ -61,7 +61,24 @@ pub(super) fn service(value: Value<'_>, earlier: &[Service]) -> Option<Service> 
     let hint = " with `listener` and `protocol`: Samaritan does not start such a service. \
                 Remove it or add the section";
     let config = service.require("config", hint).and_then(|value| config(value, earlier));
-    Some(Service { name: name?, config: config?, endpoints: endpoints? })
+    let parsed = Service { name: name?, config: config?, endpoints: endpoints? };
+    if relays_to_itself(&parsed) {
+        service.value().refuse(
+            "has its own listener as an endpoint, so one client would use up all open files: \
+             name the address of a server",
+        );
+    }
+    Some(parsed)
+}
+
+fn relays_to_itself(service: &Service) -> bool {
+    let own = service.config.listener.address;
+    let is_own = |addr: Address| {
+        let is_local = addr.ip.is_loopback() && addr.ip.is_ipv4() == own.ip.is_ipv4();
+        addr.port == own.port && (addr.ip == own.ip || (own.ip.is_unspecified() && is_local))
+    };
+    service.config.protocol == Protocol::Tcp
+        && service.endpoints.iter().any(|endpoint| is_own(endpoint.address))
 }
 
 fn endpoint(value: Value<'_>) -> Option<Endpoint> {

@@ -134,7 +134,7 @@ fn a_failed_hot_restart_changes_nothing_and_the_next_one_keeps_the_health() {
     let old = machine.start(std::slice::from_ref(&own));
     machine.wait_for_health("a", port(&bad), false);
 
-    let taken = service("b", port(&good), &[port(&good)], &json!({}));
+    let taken = service("b", port(&good), &[port(&bad)], &json!({}));
     let mut failing =
         Keyway::spawn(machine.command(json!({"static_services": [own, taken]})).arg("--replace"));
     while failing.process.exit_status().is_none() {
@@ -174,7 +174,7 @@ fn under_the_script_of_samaritan_a_taken_port_does_not_fail_a_hot_restart() {
     let (machine, server, listener) = (Machine::new(), RedisServer::start(), free_port());
     let own = service("a", listener, &[port(&server)], &json!({}));
     let old = machine.start(std::slice::from_ref(&own));
-    let taken = service("b", port(&server), &[port(&server)], &json!({}));
+    let taken = service("b", port(&server), &[listener], &json!({}));
     let mut command = machine.command(json!({"static_services": [own, taken]}));
     let new = Keyway::start(command.env("__Samaritan_Parent__", machine.pid().to_string()));
     old.expect_success(&[]);
