@@ -57,6 +57,7 @@ fn a_trial_uses_no_server_of_a_product_and_finds_what_a_server_changes() {
     product.assert_finding("failed_restore", true);
     product.refuse(&check(&faulty), "has keys");
 
+    product.reply("SET later 1");
     let output = product
         .command("keys save later --weekly-restore")
         .env("PATH", std::env::var_os("PATH").unwrap())

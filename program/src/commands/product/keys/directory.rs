@@ -15,6 +15,9 @@ use transfer::{MANIFEST_NAME, Manifest};
 /// The names of subdirectories. `0` stands for any digit.
 const NAME: &[u8] = b"00000000T000000Z";
 
+/// An empty file in a backup for which the command of `--then` has failed.
+const NOT_COPIED: &str = "not-copied";
+
 /// A backup without a manifest that has not changed for this time was interrupted.
 const ABANDONED_AFTER: Duration = Duration::from_hours(24);
 
@@ -59,10 +62,13 @@ impl BackupDirectory {
         Ok(Self { path, keep, is_new })
     }
 
-    /// Deletes the older backups that need not be kept, and returns their number. Backups of other products
-    /// stay.
-    pub(super) fn delete_older(&self, new: &Manifest) -> Result<usize> {
-        let Some((keep, parent)) = self.keep.zip(self.path.parent()) else { return Ok(0) };
+    /// The other backups and their remains beside this one, the oldest first.
+    fn others(&self) -> Result<Vec<PathBuf>> {
+        // Without `keep`, the user has chosen the directory, and its neighbours are not ours.
+        if self.keep.is_none() {
+            return Ok(Vec::new());
+        }
+        let Some(parent) = self.path.parent() else { return Ok(Vec::new()) };
         let is_named = |path: &PathBuf| {
             let name = path.file_name().unwrap_or_default().as_encoded_bytes();
             name.iter().map(|byte| if byte.is_ascii_digit() { &b'0' } else { byte }).eq(NAME)
@@ -72,17 +78,34 @@ impl BackupDirectory {
             others.filter(|path| is_named(path) && !path.is_symlink() && *path != self.path),
         );
         others.sort();
+        Ok(others)
+    }
+
+    /// Deletes the files of interrupted backups, which could leave no room for the new one.
+    pub(super) fn delete_abandoned(&self) -> Result<()> {
+        for path in self.others()?.iter().filter(|path| is_abandoned(path)) {
+            fs::remove_dir_all(path).with_context(|| format!("delete `{}`", path.display()))?;
+        }
+        Ok(())
+    }
+
+    /// Notes that the command of `--then` has failed for this backup.
+    pub(super) fn mark_not_copied(&self) -> Result<()> {
+        Ok(fs::write(self.path.join(NOT_COPIED), "")?)
+    }
+
+    /// Deletes the older backups that need not be kept, and returns their number. Backups of other products
+    /// stay.
+    pub(super) fn delete_older(&self, new: &Manifest) -> Result<usize> {
+        let Some(keep) = self.keep else { return Ok(0) };
         // All backups of this product that were written to the end, and so have a manifest. This
         // includes those with gaps, for which `Manifest::is_complete` is false.
         let mut backups = Vec::new();
-        for path in others {
-            match Manifest::read(&path) {
-                Ok(manifest) if manifest.product_name == new.product_name => {
-                    backups.push((path, manifest));
-                }
-                Err(_) if is_abandoned(&path) => fs::remove_dir_all(&path)
-                    .with_context(|| format!("delete `{}`", path.display()))?,
-                _ => {}
+        for path in self.others()? {
+            if let Ok(manifest) = Manifest::read(&path)
+                && manifest.product_name == new.product_name
+            {
+                backups.push((path, manifest));
             }
         }
         let times_of = |is_counted: fn(&Manifest) -> bool| -> Vec<u64> {
@@ -104,7 +127,10 @@ impl BackupDirectory {
         // only stay if they precede a loss of keys.
         let kept = if new.is_complete() {
             [
-                kept_times(&complete, keep, new.time_ms, &losses),
+                match self.last_copied(&backups) {
+                    Some(copied) => kept_beside(copied, &complete, keep, new.time_ms, &losses),
+                    None => kept_times(&complete, keep, new.time_ms, &losses),
+                },
                 // The count includes the new backup, so 1 keeps none of the latest older ones. Only
                 // those before a loss remain.
                 kept_times(&incomplete, NonZeroUsize::MIN, new.time_ms, &losses),
@@ -125,8 +151,10 @@ impl BackupDirectory {
                 "a backup with gaps must only replace other backups with gaps"
             );
             // The manifest is deleted first: without it, the remaining files do not count as a backup.
-            for file in
-                [MANIFEST_NAME].into_iter().chain(manifest.files()).map(|name| path.join(name))
+            for file in [MANIFEST_NAME, NOT_COPIED]
+                .into_iter()
+                .chain(manifest.files())
+                .map(|name| path.join(name))
             {
                 if file.exists() {
                     fs::remove_file(&file)
@@ -138,6 +166,36 @@ impl BackupDirectory {
         }
         Ok(backups.len())
     }
+
+    /// The time of the last complete backup whose `--then` has not failed, if that of the new
+    /// backup has. The command may be a check, so this may be the last backup that is good.
+    fn last_copied(&self, backups: &[(PathBuf, Manifest)]) -> Option<u64> {
+        let is_copied = |path: &Path| !path.join(NOT_COPIED).exists();
+        if is_copied(&self.path) {
+            return None;
+        }
+        let (_, last) =
+            backups.iter().rfind(|(path, manifest)| manifest.is_complete() && is_copied(path))?;
+        Some(last.time_ms)
+    }
+}
+
+/// Like [`kept_times`], but the backup with the time `copied` stays in any case. It takes the place
+/// of another one, so that failures of `--then` do not fill the disk.
+fn kept_beside(
+    copied: u64,
+    older: &[u64],
+    keep: NonZeroUsize,
+    now_ms: u64,
+    losses: &[u64],
+) -> Vec<u64> {
+    let mut kept = kept_times(older, keep, now_ms, losses);
+    if !kept.contains(&copied) {
+        let one_fewer = NonZeroUsize::new(keep.get() - 1).unwrap_or(NonZeroUsize::MIN);
+        kept = kept_times(older, one_fewer, now_ms, losses);
+        kept.push(copied);
+    }
+    kept
 }
 
 /// The times of the older backups that stay: the latest `keep - 1`, because `keep` includes the new
@@ -220,6 +278,30 @@ mod tests {
         assert_eq!(kept_days(&[], &manifest(5, 0, &[])), [4]);
         assert_eq!(kept_days(&[], &manifest(9, 0, &[2])), [2, 4]);
         assert_eq!(kept_days(&[], &manifest(10, 0, &[2])), [4]);
+    }
+
+    #[test]
+    fn failed_copies_do_not_fill_the_disk_and_the_last_copied_backup_stays() {
+        let dir = TempDir::new().unwrap();
+        let path = |day| dir.path().join(format!("1970010{day}T000000Z"));
+        let save = |day, is_copied: bool| {
+            let text = manifest(day, 0, &[]);
+            fs::create_dir(path(day)).unwrap();
+            fs::write(path(day).join(MANIFEST_NAME), &text).unwrap();
+            let directory =
+                BackupDirectory { path: path(day), keep: NonZeroUsize::new(3), is_new: false };
+            if !is_copied {
+                directory.mark_not_copied().unwrap();
+            }
+            directory.delete_older(&Manifest::parse(text.as_bytes()).unwrap()).unwrap();
+            Vec::from_iter((1..=day).filter(|day| path(*day).exists()))
+        };
+        save(1, true);
+        save(2, true);
+        assert_eq!(save(3, false), [1, 2, 3]);
+        assert_eq!(save(4, false), [2, 3, 4]);
+        assert_eq!(save(5, false), [2, 4, 5]);
+        assert_eq!(save(6, true), [4, 5, 6]);
     }
 
     #[test]

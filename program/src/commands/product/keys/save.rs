@@ -79,7 +79,8 @@ pub(super) async fn run(
         is_copied: args.then_command().is_some(),
     };
     note(dashboard, BackupNote::Saved(backup)).await;
-    if args.weekly_restore {
+    // The restore of an empty backup proves nothing, and would delay the next proof by a week.
+    if args.weekly_restore && saved.manifest.keys > 0 {
         let restored = trial::restore_weekly(dashboard, &saved.directory.path);
         interruptible(&mut signals, Box::pin(restored)).await.context(text.clone())?;
     }
@@ -89,6 +90,9 @@ pub(super) async fn run(
 impl SaveCommand<'_> {
     async fn save(&self) -> Result<Saved> {
         let directory = BackupDirectory::create(&self.args.directory, self.args.keep)?;
+        if let Err(error) = directory.delete_abandoned() {
+            warn(&format!("the files of an interrupted backup stay: {error:#}"));
+        }
         let last = self.dashboard.product().await.ok().and_then(|report| report.backups.last);
         let manifest = match self.write(&directory.path, last).await {
             Err(error) if self.args.best_effort => {
@@ -116,9 +120,17 @@ impl SaveCommand<'_> {
             // The command of `--then` copies the files, which can take hours. The reservation is no
             // longer needed, and would keep slots from moving for that long.
             self.reservation.abandon().await;
-            run_then(line, &directory.path).await.with_context(|| {
-                format!("the backup is only in `{}`, and older ones stay", directory.path.display())
-            })?;
+            if let Err(error) = run_then(line, &directory.path).await {
+                // Without this, an outage of the storage would fill the disk, and then prevent all
+                // later backups.
+                let deleted =
+                    directory.mark_not_copied().and_then(|()| directory.delete_older(&manifest));
+                if let Err(error) = deleted {
+                    warn(&format!("older backups stay: {error:#}"));
+                }
+                let path = directory.path.display();
+                return Err(error.context(format!("the backup is only in `{path}`")));
+            }
         }
         if manifest.is_complete()
             && let Err(error) =
