@@ -44,6 +44,16 @@ fn key_of(group: usize) -> String {
 }
 
 #[test]
+fn an_empty_backup_does_not_open_a_closed_product() {
+    let product = emptied_product();
+    product.expect("keys save empty", "about 0 keys");
+    product.expect("keys close --yes", "");
+    product.refuse("keys load empty --exclusive", "no keys to load");
+    assert!(product.reply("GET key").starts_with("-LOADING"));
+    product.expect("keys load backup --exclusive", "2 keys were loaded");
+}
+
+#[test]
 fn a_key_that_a_client_creates_during_a_load_fails_it() {
     let product = emptied_product();
     let command = start_paused_load(&product, "keys load backup");

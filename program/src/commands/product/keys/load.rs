@@ -27,6 +27,9 @@ const REPLICA_TIME_MAX: Duration = Duration::from_mins(5);
 /// A shorter wait for replicas is not shown.
 const REPLICA_TIME_USUAL: Duration = Duration::from_secs(1);
 
+const NO_KEYS: &str = "the files have no keys to load, so clients would get an empty product. A \
+                       new site saves such a backup at once: look for an earlier one";
+
 const STAYS_CLOSED: &str = "clients get LOADING until a load of all keys with `--exclusive` \
                             succeeds, or until `keys open --yes`";
 
@@ -198,6 +201,9 @@ impl LoadCommand<'_> {
             .reservation
             .keeping(layout, Box::pin(load.check(facts.as_ref(), &count)))
             .await??;
+        if self.args.exclusive && plan.keys == 0 {
+            plan.remarks.refusals.push(NO_KEYS.to_owned());
+        }
         if self.args.yes {
             plan.remarks.accept();
         }
