@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn a_group_with_slots_and_one_server_is_named() {
         let mut report = healthy();
-        report.groups[0].slots = admin_api::SlotSet::of([routing::slot_of(b"key")]);
+        report.groups[0].slots = admin_api::SlotSet::of(vec![routing::slot_of(b"key")]);
         assert_eq!(groups_without_replica(&report), [0_u16; 0]);
         report.groups[0].servers.pop();
         assert_eq!(groups_without_replica(&report), [0]);
