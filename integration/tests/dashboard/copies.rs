@@ -343,6 +343,37 @@ fn the_command_warns_if_other_clients_cannot_be_seen() {
 }
 
 #[test]
+fn a_move_waits_for_the_choice_between_two_copies_of_its_target() {
+    let mut scene = Scene::start(2);
+    let replica = scene.add_replica(2);
+    // The dashboard sees the replica follow two writes, so it knows the history of the group.
+    for (write, count) in [(&["SET", "key", "1"][..], 1), (&["DEL", "key"], 0)] {
+        scene.servers[1].client().command(write);
+        scene.dashboard.wait_product("it follows", DEADLINE, |product| {
+            product["groups"][1]["servers"][1]["keys"] == count
+        });
+    }
+    note_fault();
+    scene.servers[replica].configure("replica-read-only", "no");
+    let mut client = scene.servers[replica].client();
+    client.send("MULTI\r\nREPLICAOF NO ONE\r\nSET only-here 1\r\nEXEC\r\n");
+    assert!(client.read_replies(4).ends_with(b"+OK\r\n+OK\r\n"));
+    scene.dashboard.wait_product("the replica is kept", DEADLINE, |product| {
+        product["details"].to_string().contains("only_copy")
+    });
+    let slots = Vec::from_iter((0..1024).map(|slot| (slot, 2)));
+    scene.dashboard.confirm(&json!({"order": "migrate", "slots": slots})).unwrap();
+    scene.count_until(|product| {
+        product["migrations"].to_string().contains("may have keys of group 2")
+    });
+    assert_eq!(keys(&scene.servers[1]), 0);
+
+    let addr = scene.servers[replica].addr().to_string();
+    scene.dashboard.confirm(&json!({"order": "synchronize", "addr": addr})).unwrap();
+    scene.finish(&[0, 1024]);
+}
+
+#[test]
 fn a_clean_up_waits_while_the_source_has_restarted_without_its_keys() {
     let mut scene = Scene::start(2);
     let replica = scene.add_replica(1);
