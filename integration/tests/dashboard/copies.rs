@@ -342,9 +342,8 @@ fn the_command_warns_if_other_clients_cannot_be_seen() {
     );
 }
 
-#[test]
-fn a_move_waits_for_the_choice_between_two_copies_of_its_target() {
-    let mut scene = Scene::start(2);
+/// Gives group 2 a replica with a key that its primary lacks, and returns that replica.
+fn add_other_copy(scene: &mut Scene, before_it_diverges: impl FnOnce(&mut Scene)) -> usize {
     let replica = scene.add_replica(2);
     // The dashboard sees the replica follow two writes, so it knows the history of the group.
     for (write, count) in [(&["SET", "key", "1"][..], 1), (&["DEL", "key"], 0)] {
@@ -353,6 +352,7 @@ fn a_move_waits_for_the_choice_between_two_copies_of_its_target() {
             product["groups"][1]["servers"][1]["keys"] == count
         });
     }
+    before_it_diverges(scene);
     note_fault();
     scene.servers[replica].configure("replica-read-only", "no");
     let mut client = scene.servers[replica].client();
@@ -361,6 +361,42 @@ fn a_move_waits_for_the_choice_between_two_copies_of_its_target() {
     scene.dashboard.wait_product("the replica is kept", DEADLINE, |product| {
         product["details"].to_string().contains("only_copy")
     });
+    replica
+}
+
+#[test]
+fn a_replica_can_be_chosen_while_keys_move_to_its_group_one_by_one() {
+    let mut scene = Scene::start(2);
+    let replica = add_other_copy(&mut scene, |scene| {
+        scene.limit(1);
+        let line = format!(
+            "admin --dashboard {} slots move --slots 0-1023 --to {} --method migrate",
+            scene.dashboard.addr(),
+            scene.servers[1].addr()
+        );
+        let mut command = integration::proxy::command(scene.dir.path());
+        let output = command.args(line.split(' ')).output().expect("run it");
+        assert!(output.status.success(), "{output:?}");
+        scene.dashboard.wait_product("keys move", DEADLINE, |product| {
+            product["groups"][1]["servers"][1]["keys"].as_u64() > Some(0)
+        });
+    });
+    let addr = scene.servers[replica].addr().to_string();
+    scene.dashboard.confirm(&json!({"order": "promote", "group": 2, "addr": addr})).unwrap();
+    // The key would count as a stray one, and the old primary as another copy.
+    scene.servers[replica].client().command(&["DEL", "only-here"]);
+    let old = scene.servers[1].addr().to_string();
+    scene.dashboard.confirm(&json!({"order": "synchronize", "addr": old})).unwrap();
+    scene.limit(0);
+    scene.dashboard.wait_product("the move has ended", DEADLINE, |product| {
+        is_idle(product) && product["groups"][1]["servers"][0]["addr"] == addr
+    });
+}
+
+#[test]
+fn a_move_waits_for_the_choice_between_two_copies_of_its_target() {
+    let mut scene = Scene::start(2);
+    let replica = add_other_copy(&mut scene, |_| {});
     let slots = Vec::from_iter((0..1024).map(|slot| (slot, 2)));
     scene.dashboard.confirm(&json!({"order": "migrate", "slots": slots})).unwrap();
     scene.count_until(|product| {

@@ -46,8 +46,8 @@ enum PrimaryError {
     )]
     MayLackData { group: u16, addr: BackendAddr },
     #[error(
-        "{addr} may have keys of group {group} that the primary lacks: synchronize, promote or \
-         remove it first"
+        "{addr} may have keys of group {group} that the primary lacks: remove it, or let it run \
+         and then synchronize or promote it"
     )]
     OtherCopy { group: u16, addr: String },
 }

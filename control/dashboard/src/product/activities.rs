@@ -216,6 +216,14 @@ impl Product {
         all
     }
 
+    /// Whether keys are leaving a group one by one.
+    pub(crate) fn sends_keys(&self, group: u16) -> bool {
+        self.activities().iter().any(|activity| match activity {
+            Activity::MoveByKey { source, .. } => *source == group,
+            _ => false,
+        })
+    }
+
     /// Refuses an operation that has to wait.
     pub(crate) fn admit(&self, operation: Operation) -> Result<(), Refusal> {
         #[cfg(feature = "sim")]

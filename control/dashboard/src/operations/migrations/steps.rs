@@ -212,9 +212,8 @@ impl Migrations {
                 self.check_servers(&groups).await?;
             }
             let primaries = control.check_primaries(groups).await?;
-            if !is_cancelled {
-                control.check_no_other_copy(batch.target).await?;
-            }
+            // A cancellation waits, too: it would only return the keys that the primary has.
+            control.check_no_other_copy(batch.target).await?;
             running.has_new_rates.set(false);
             let transfer = self.transfer(&primaries, batch, running);
             let transfer = transfer.ok_or_else(|| of_server("the slots are offline"))?;

@@ -234,7 +234,11 @@ pub(crate) async fn promote(
         return keep_primary(control, &look, consent).await.map(|()| OrderResult::Done);
     }
     let is_serving = *primary == PrimaryState::Serving;
-    let checked = if is_serving { Cause::Planned } else { Cause::Forced };
+    // A move into the group waits for the choice between its two copies, so that choice must not
+    // wait for the move, as a planned promotion does. A move out of the group ends by itself.
+    let is_choice = look.verdict(addr) == Some(&ReplicaState::OnlyCopy)
+        && !control.read(|product| product.sends_keys(group));
+    let checked = if is_serving && !is_choice { Cause::Planned } else { Cause::Forced };
     control.read(|product| begin_promotion(product, group, addr, checked))?;
     if is_serving
         && !matches!(
