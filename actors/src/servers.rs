@@ -397,12 +397,18 @@ impl Servers {
             may_split,
         };
         let reservations = self.until_not_held(reserve).await?;
+        self.check_client()?;
+        Ok(reservations)
+    }
+
+    /// Fails if the client has given up while its request was waiting.
+    fn check_client(&self) -> Result<(), RequestFailure> {
         // INVARIANT R-8: a request is not sent if its client has given up while it was held.
         if self.client.as_ref().is_some_and(|client| client.has_given_up(self.begun_ms)) {
             self.worker.counters.abandoned_requests_total.add(1);
             return Err(RequestFailure::HeldTooLong);
         }
-        Ok(reservations)
+        Ok(())
     }
 
     /// The database and the protocol version that the client has selected.
@@ -418,12 +424,15 @@ impl Servers {
     /// Opens a connection to the server of a reservation, for this client alone.
     ///
     /// # Errors
-    /// The server cannot be reached.
+    /// The server cannot be reached, or the client has given up.
     pub(crate) async fn connect(
         &self,
         reservation: Reservation,
     ) -> Result<DedicatedConn, RequestFailure> {
-        DedicatedConn::open(&self.worker, reservation, self.mode()).await
+        let conn = DedicatedConn::open(&self.worker, reservation, self.mode()).await?;
+        // The request may have waited long for its turn to open a connection.
+        self.check_client()?;
+        Ok(conn)
     }
 
     /// How long a request may wait for the successor of a primary that it cannot reach.
