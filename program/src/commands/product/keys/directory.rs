@@ -89,9 +89,18 @@ impl BackupDirectory {
         Ok(())
     }
 
-    /// Notes that the command of `--then` has failed for this backup.
-    pub(super) fn mark_not_copied(&self) -> Result<()> {
-        Ok(fs::write(self.path.join(NOT_COPIED), "")?)
+    /// Awaits the command of `--then`. Unless it succeeds, the backup is marked as not copied, also
+    /// if this future is dropped because of a signal.
+    pub(super) async fn copy_with(&self, command: impl Future<Output = Result<()>>) -> Result<()> {
+        let mut mark = NotCopiedMark(Some(self.path.join(NOT_COPIED)));
+        command.await?;
+        mark.0 = None;
+        Ok(())
+    }
+
+    /// Whether the backup has the mark of a failed `--then`.
+    pub(super) fn is_marked_as_not_copied(&self) -> bool {
+        self.path.join(NOT_COPIED).exists()
     }
 
     /// Deletes the older backups that need not be kept, and returns their number. Backups of other products
@@ -170,10 +179,10 @@ impl BackupDirectory {
     /// The time of the last complete backup whose `--then` has not failed, if that of the new
     /// backup has. The command may be a check, so this may be the last backup that is good.
     fn last_copied(&self, backups: &[(PathBuf, Manifest)]) -> Option<u64> {
-        let is_copied = |path: &Path| !path.join(NOT_COPIED).exists();
-        if is_copied(&self.path) {
+        if !self.is_marked_as_not_copied() {
             return None;
         }
+        let is_copied = |path: &Path| !path.join(NOT_COPIED).exists();
         let (_, last) =
             backups.iter().rfind(|(path, manifest)| manifest.is_complete() && is_copied(path))?;
         Some(last.time_ms)
@@ -226,6 +235,18 @@ fn is_abandoned(path: &Path) -> bool {
             .is_ok_and(|mut all| all.all(|entry| entry.is_ok_and(|entry| is_partial(entry.path()))))
 }
 
+/// Creates the file [`NOT_COPIED`] at this path when it is dropped.
+struct NotCopiedMark(Option<PathBuf>);
+
+impl Drop for NotCopiedMark {
+    fn drop(&mut self) {
+        if let Some(path) = &self.0 {
+            // Without the mark, no older backup is deleted.
+            let _ = fs::write(path, "");
+        }
+    }
+}
+
 impl Drop for BackupDirectory {
     fn drop(&mut self) {
         if self.is_new {
@@ -237,6 +258,8 @@ impl Drop for BackupDirectory {
 
 #[cfg(test)]
 mod tests {
+    use std::task::{Context, Waker};
+
     use serde_json::json;
     use tempfile::TempDir;
 
@@ -291,7 +314,9 @@ mod tests {
             let directory =
                 BackupDirectory { path: path(day), keep: NonZeroUsize::new(3), is_new: false };
             if !is_copied {
-                directory.mark_not_copied().unwrap();
+                // The command is interrupted.
+                let copy = std::pin::pin!(directory.copy_with(std::future::pending()));
+                assert!(copy.poll(&mut Context::from_waker(Waker::noop())).is_pending());
             }
             directory.delete_older(&Manifest::parse(text.as_bytes()).unwrap()).unwrap();
             Vec::from_iter((1..=day).filter(|day| path(*day).exists()))

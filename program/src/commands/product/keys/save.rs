@@ -120,12 +120,12 @@ impl SaveCommand<'_> {
             // The command of `--then` copies the files, which can take hours. The reservation is no
             // longer needed, and would keep slots from moving for that long.
             self.reservation.abandon().await;
-            if let Err(error) = run_then(line, &directory.path).await {
+            if let Err(error) = directory.copy_with(run_then(line, &directory.path)).await {
                 // Without this, an outage of the storage would fill the disk, and then prevent all
                 // later backups.
-                let deleted =
-                    directory.mark_not_copied().and_then(|()| directory.delete_older(&manifest));
-                if let Err(error) = deleted {
+                if directory.is_marked_as_not_copied()
+                    && let Err(error) = directory.delete_older(&manifest)
+                {
                     warn(&format!("older backups stay: {error:#}"));
                 }
                 let path = directory.path.display();
