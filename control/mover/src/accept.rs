@@ -170,7 +170,8 @@ async fn check_all(
     }
 }
 
-fn joined(first: Option<String>, second: Option<String>) -> Option<String> {
+/// Joins two warnings, each of which may be missing.
+pub(crate) fn joined(first: Option<String>, second: Option<String>) -> Option<String> {
     first.into_iter().chain(second).reduce(|first, second| format!("{first}; {second}"))
 }
 
@@ -191,6 +192,7 @@ async fn check_transfers(
     let time = STRAY_SEARCH_TIME / u32::try_from(planned.len().max(1)).unwrap_or(u32::MAX);
     let mut warning = None;
     let mut events = None;
+    let mut power_failure = None;
     for Planned { transfer, unmoved, has_no_conflict } in &planned {
         if *has_no_conflict && !transfer.is_copy() {
             check_migrate(transfer, transfer.method().await?).await?;
@@ -199,6 +201,7 @@ async fn check_transfers(
         events = events.or(transfer::missing_events(transfer).await);
         if !transfer.is_copy() {
             warning = warning.or(one_way_reason(transfer).await);
+            power_failure = power_failure.or(transfer::power_failure_warning(transfer).await);
         }
     }
     check_clients(&transfers, reports, is_ready).await?;
@@ -209,7 +212,7 @@ async fn check_transfers(
         )
     });
     let fallback = transfers.iter().find_map(KeyTransfer::copy_refusal).map(fallback_warning);
-    Ok(joined(joined(fallback, warning), events))
+    Ok([fallback, warning, power_failure, events].into_iter().fold(None, joined))
 }
 
 /// What the clients of all proxies use. Fails for a proxy whose version cannot take part.

@@ -21,7 +21,7 @@ use slog::{info, warn};
 use tokio::time::{Instant, sleep};
 use transfer::{Leftovers, SlotCopy, check_clients};
 
-use crate::accept::ask_readiness;
+use crate::accept::{ask_readiness, joined};
 use crate::engine::{note_error, save};
 use crate::error::{AskError, StepError};
 use crate::steps::{Named, ask_tables, proxies, with_batch};
@@ -72,11 +72,12 @@ pub(crate) async fn begin(
     let request = work.run.record.borrow().request.clone();
     let reports = ask_readiness(&proxies_of(work), &request).await.map_err(StepError::NotReady)?;
     let refusal = transfer.copy_refusal().unwrap_or("the slots are not copied").to_owned();
+    let power_failure = transfer::power_failure_warning(&transfer).await;
     if check_clients(&[transfer], &reports, false).await.is_err() {
         return Err(StepError::ScriptsNeedCopy { refusal });
     }
     warn!(work.log, "keys move one by one"; "slots" => %work.slots, "reason" => &refusal);
-    work.run.warning.replace(Some(fallback_warning(&refusal)));
+    work.run.warning.replace(joined(Some(fallback_warning(&refusal)), power_failure));
     Ok(false)
 }
 

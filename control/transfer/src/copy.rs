@@ -191,13 +191,14 @@ impl SlotCopy {
             self.follow().await?;
             let reason = self.follower.awaited_replica().await?;
             self.waits(reason.as_deref());
-            if reason.is_some() {
+            let is_on_disks = self.is_snapshot_on_disks().await?;
+            if reason.is_some() || !is_on_disks {
                 // Keys that keep changing are read again and again while the copy waits for a
-                // replica. That must not use up their limit of reads, because they are not what
-                // delays the switch.
+                // replica or a disk. That must not use up their limit of reads, because they are
+                // not what delays the switch.
                 self.follower.large_reads.clear();
             }
-            if reason.is_some() || Instant::now() < not_before {
+            if reason.is_some() || !is_on_disks || Instant::now() < not_before {
                 sleep(IDLE_PAUSE).await;
             } else if self.proven_until.is_some_and(|end| Instant::now() < end) {
                 return Ok(());
@@ -205,6 +206,15 @@ impl SlotCopy {
                 self.prove().await?;
             }
         }
+    }
+
+    /// Whether a power failure would leave the keys of the snapshot on all targets.
+    async fn is_snapshot_on_disks(&mut self) -> Result<bool, ServerError> {
+        let mut is_on_all = true;
+        for target in &mut self.follower.replay.targets {
+            is_on_all &= target.fsync.poll(&mut target.conn).await?;
+        }
+        Ok(is_on_all)
     }
 
     /// Compares the names of all keys, and the first time also the values that the options demand.

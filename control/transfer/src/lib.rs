@@ -18,6 +18,7 @@
 //! | `copy.rs`         | copies slots: a snapshot, and the changes since                  |
 //! | `one_by_one.rs`   | moves keys one by one, with MIGRATE or the commands of Codis     |
 //! | `confirm.rs`      | whether the replicas of a target or a source have its changes    |
+//! | `fsync.rs`        | whether the disk of a target has its changes                     |
 //! | `import.rs`       | copies foreign servers into a product, and follows them          |
 //! | `backup.rs`       | saves all keys in files, and loads such files                    |
 //! | `placement.rs`    | changes and suggests placement rules                             |
@@ -34,6 +35,7 @@ mod checks;
 mod confirm;
 mod copy;
 mod error;
+mod fsync;
 mod import;
 mod key_transfer;
 mod observer;
@@ -65,6 +67,7 @@ pub use copy::choice::CLOCK_DIFFERENCE_MAX;
 pub use copy::leftovers::Leftovers;
 pub use copy::leftovers::owner::{RunIds, SwitchMark};
 pub use error::{NamedKeys, TransferError};
+pub use fsync::power_failure_warning;
 pub use import::{
     ClusterView, Finish, FollowedSource, ImportSource, ImportTargets, KeyImport, Origins,
     SourceNotes,

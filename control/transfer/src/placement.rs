@@ -35,6 +35,7 @@ use slog::{info, warn};
 
 use crate::checks::other_clients::OtherClients;
 use crate::confirm::{AwaitedReplicas, Side};
+use crate::fsync::FSYNC_PERIOD;
 use crate::request::TransferContext;
 use crate::server::ServerError;
 pub use advice::{advise, all_split, is_ready, usage_of};
@@ -177,14 +178,20 @@ impl RuleChange<'_> {
             check_versions(&found, proxies)?;
             let mut mover = KeyMover::connect(self, &found).await?;
             let bytes = mover.check(&found).await?;
-            mover.check_sources().await.map(|()| (bytes, found))
+            mover.check_sources().await?;
+            let awaits_fsync = mover.awaits_fsync(&found).await?;
+            Ok((bytes, found, awaits_fsync))
         };
-        let (bytes, found) = checked.await.map_err(|error: ServerError| error.with_advice())?;
+        let (bytes, found, awaits_fsync) =
+            checked.await.map_err(|error: ServerError| error.with_advice())?;
         plan.keys = found.expected_keys;
         plan.is_estimate = found.is_partial;
         let bytes = (bytes / found.len().max(1)).saturating_mul(plan.keys);
         plan.wait_ms =
             found.expected_ms + plan.keys / KEYS_PER_MS + bytes / BYTES_PER_MS + UPDATES_MS;
+        if awaits_fsync {
+            plan.wait_ms += u64::try_from(FSYNC_PERIOD.as_millis()).unwrap_or(u64::MAX);
+        }
         if plan.keys > 0 || plan.is_estimate {
             plan.risk = self.risk_of_other_clients(proxies).await;
         }

@@ -10,6 +10,7 @@ mod migration_target;
 mod opposite_moves;
 mod other_clients;
 mod own_connections;
+mod power_failures;
 mod slot_adoption;
 mod slot_copies;
 mod slot_copies_failures;

@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use super::source::ServerVersion;
 use crate::checks::prepare::check_roles;
 use crate::error::{TransferError, failed};
+use crate::fsync::await_fsync;
 use crate::key_transfer::KeyTransfer;
 use crate::server::scan::Scan;
 use crate::server::{ServerConn, ServerError};
@@ -96,6 +97,8 @@ impl Leftovers {
             slots.iter().all(|slot| self.transfer.request.slots.contains(slot)),
             "`connect` has only ended the writers of the transfer's slots"
         );
+        // Keys that were copied again just before the switch may not be on the owner's disk yet.
+        await_fsync(&mut self.owner).await?;
         // Before Redis 5, SCAN can miss keys if the table shrinks, which the deletions cause. Such
         // a server is scanned again until a scan finds nothing.
         let is_exact = ServerVersion::of(&mut self.conn).await?.redis >= (5, 0);

@@ -23,6 +23,7 @@ use crate::checks::memory;
 use crate::checks::memory::KeyLimit;
 use crate::confirm::{ReadReplicas, Replicated, Side, Unconfirmed};
 use crate::error::{TransferError, failed, named, unfit};
+use crate::fsync::FsyncWait;
 use crate::key_transfer::KeyTransfer;
 use crate::server::{Questions, ServerConn, ServerError};
 use crate::shared::functions;
@@ -62,6 +63,8 @@ pub(crate) struct CopyTarget {
     pub(crate) growth: Growth,
     pub(crate) switch: SwitchMark,
     pub(crate) readers: ReadReplicas,
+    /// The wait until the disk of the target has the snapshot.
+    pub(crate) fsync: FsyncWait,
     /// The keys that a cache has evicted until the last check.
     pub(crate) evicted: u64,
     memory: ServerMemory,
@@ -90,6 +93,7 @@ impl CopyTarget {
             copied: (0, 0),
             growth: Growth::default(),
             readers: ReadReplicas::default(),
+            fsync: FsyncWait::default(),
             evicted: 0,
             memory: ServerMemory::default(),
             counts: None,

@@ -1,7 +1,7 @@
 //! Moves keys that no client uses from one server to another, and never overwrites one.
 //!
 //! ```text
-//! source: DUMP ─► target: write under a staging name, RENAMENX ─► its replicas have it ─► source: UNLINK
+//! source: DUMP ─► target: write under a staging name, RENAMENX ─► its replicas and its disk have it ─► source: UNLINK
 //! ```
 //!
 //! So a key only appears whole, and after a crash both servers may have equal copies. Values are converted like those of a copy, so
@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use net::migrate::ServerMemory;
 use resp::value::Value;
 use routing::BackendAddr;
@@ -25,6 +26,7 @@ use crate::confirm::{ReadReplicas, Replicated, Side, await_replicas};
 use crate::copy::source::{ServerVersion, server_time};
 use crate::copy::values::requests_for;
 use crate::error::key_text;
+use crate::fsync::{await_fsync, syncs_each_second};
 use crate::server::scan::sizes;
 use crate::server::{Questions, ServerConn, ServerError};
 use crate::shared::compare::fingerprints;
@@ -57,6 +59,12 @@ struct Server {
 struct Staged<'k> {
     key: &'k Vec<u8>,
     deadline: Option<u64>,
+}
+
+/// Keys that the target of their route and its replicas have, so that the source may delete them.
+struct CopiedBatch {
+    keys: Vec<Vec<u8>>,
+    replicated: Replicated,
 }
 
 impl<'m, 'c> KeyMover<'m, 'c> {
@@ -173,32 +181,18 @@ impl<'m, 'c> KeyMover<'m, 'c> {
             conn.fence(WRITER_NAME).await?;
             conn.expect(&[b"CLIENT", b"SETNAME", WRITER_NAME.as_bytes()]).await?;
         }
+        let mut copied = Vec::new();
         for (route, keys) in &found.routes {
+            copied.push((route, self.copy_route(route, keys, goal).await?));
+        }
+        // ORDER: clients wait meanwhile, so all keys share one wait for the disks.
+        let disks = self.targets(found).map(|target| await_fsync(&mut target.conn));
+        join_all(disks).await.into_iter().collect::<Result<(), _>>()?;
+        for (route, batches) in copied {
             let [source, target] = self.ends(route).await?;
-            source.discard_staged().await?;
-            target.discard_staged().await?;
-            for mut keys in keys.chunks(BATCH_KEYS_MAX) {
-                let mut sizes = sizes(&mut source.conn, keys).await?.into_iter();
-                while !keys.is_empty() {
-                    let mut bytes = 0;
-                    let last = sizes.position(|size| {
-                        bytes += size.unwrap_or(0);
-                        bytes >= BATCH_BYTES as u64
-                    });
-                    let batch = keys
-                        .split_off(..last.map_or(keys.len(), |last| last + 1))
-                        .unwrap_or_default();
-                    if goal == Goal::New {
-                        target.check_room(bytes).await?;
-                    }
-                    check_driver().map_err(ServerError::Unfit)?;
-                    let copied = source.copy_to(target, batch, goal).await?;
-                    if !copied.is_empty() {
-                        let replicated = target.await_replicas(change, Side::Target).await?;
-                        check_driver().map_err(ServerError::Unfit)?;
-                        replicated.delete(&mut source.conn, &copied).await?;
-                    }
-                }
+            for CopiedBatch { keys, replicated } in batches {
+                check_driver().map_err(ServerError::Unfit)?;
+                replicated.delete(&mut source.conn, &keys).await?;
             }
             if goal == Goal::New {
                 target.await_readers(change).await?;
@@ -214,6 +208,59 @@ impl<'m, 'c> KeyMover<'m, 'c> {
             }
         }
         Ok(())
+    }
+
+    /// Copies the keys of one route to its target, in batches.
+    async fn copy_route(
+        &mut self,
+        route: &Route,
+        keys: &[Vec<u8>],
+        goal: Goal,
+    ) -> Result<Vec<CopiedBatch>, ServerError> {
+        let change = self.change;
+        let [source, target] = self.ends(route).await?;
+        source.discard_staged().await?;
+        target.discard_staged().await?;
+        let mut batches = Vec::new();
+        for mut keys in keys.chunks(BATCH_KEYS_MAX) {
+            let mut sizes = sizes(&mut source.conn, keys).await?.into_iter();
+            while !keys.is_empty() {
+                let mut bytes = 0;
+                let last = sizes.position(|size| {
+                    bytes += size.unwrap_or(0);
+                    bytes >= BATCH_BYTES as u64
+                });
+                let batch =
+                    keys.split_off(..last.map_or(keys.len(), |last| last + 1)).unwrap_or_default();
+                if goal == Goal::New {
+                    target.check_room(bytes).await?;
+                }
+                (change.check_driver)().map_err(ServerError::Unfit)?;
+                let copied = source.copy_to(target, batch, goal).await?;
+                if !copied.is_empty() {
+                    let replicated = target.await_replicas(change, Side::Target).await?;
+                    batches.push(CopiedBatch { keys: copied, replicated });
+                }
+            }
+        }
+        Ok(batches)
+    }
+
+    /// Whether the move of these keys has to wait for the disk of a target.
+    pub(super) async fn awaits_fsync(&mut self, found: &Misplaced) -> Result<bool, ServerError> {
+        for target in self.targets(found) {
+            if syncs_each_second(&mut target.conn).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The servers that receive some of these keys.
+    fn targets(&mut self, found: &Misplaced) -> impl Iterator<Item = &mut Server> {
+        self.servers
+            .iter_mut()
+            .filter(|server| found.routes.keys().any(|(_, to, _)| to == server.conn.addr()))
     }
 }
 

@@ -19,8 +19,11 @@ pub(super) async fn prepare(
     let Some(transfer) = transfer else { return Ok(BatchMethod::default()) };
     let fit = codis_proxies::check_sources(control, [&transfer.request().source]).await;
     fit.map_err(|refusal| TransferError::Unfit { text: refusal.to_string() })?;
-    let transfer::Prepared { forward_method, keeps_target } =
-        with_target(control, batch, transfer).prepare().await?;
+    let transfer = with_target(control, batch, transfer);
+    let transfer::Prepared { forward_method, keeps_target } = transfer.prepare().await?;
+    if let Some(warning) = transfer::power_failure_warning(&transfer).await {
+        report_once(control, warning).await;
+    }
     // Without `keeps_target`, the source is not replaced during the migration. So the target needs
     // no user by which it could refuse a replaced source (D-7).
     let has_source_user =
@@ -63,10 +66,15 @@ pub(super) async fn check_fallback(
         )));
     }
     let text = format!("move the keys of group {} one by one, because {refusal}", batch.source);
+    report_once(control, text).await;
+    Ok(())
+}
+
+/// Adds an event, unless an earlier batch has added the same one.
+async fn report_once(control: &Control, text: String) {
     if control.events.all().iter().all(|event| event.action != text) {
         control.report(text).await;
     }
-    Ok(())
 }
 
 /// The share of the source's keys that belongs to a batch. 0 if the source does not answer.

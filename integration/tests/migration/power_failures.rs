@@ -1,0 +1,70 @@
+//! The target of old keys loses power before its next fsync. With `everysec`, that only takes new writes.
+
+use integration::moves::{check_keys, keys, wait_state, write_keys};
+use integration::wait::{DEADLINE, wait_until};
+use integration::{KeywayProxy, RedisServer};
+use serde_json::json;
+
+use crate::slot_copies::{Copying, run};
+
+const KEYS: usize = 300;
+const BYTES: usize = 100;
+
+fn server() -> RedisServer {
+    let options = RedisServer::options().option("appendonly", "yes");
+    options.option("appendfsync", "everysec").recording_syncs().start()
+}
+
+#[test]
+fn the_disk_of_the_target_has_the_keys_when_their_slots_switch() {
+    let (source, mut target) = (server(), server());
+    let scene = Copying::start(&source);
+    write_keys(&mut scene.client(), KEYS, BYTES);
+    // This write is synchronized at once, so the next fsync is a second away.
+    run(&mut target.client(), ["SET busy 1", "DEL busy"]);
+    scene.order(&target, "0-1023", json!({}));
+    let mut admin = scene.admin();
+    wait_until("the slots have switched", DEADLINE, || {
+        let slots = admin.get("/proxy/slots").json();
+        (slots[0]["backend_addr"] == target.addr().to_string()).then_some(()).ok_or(())
+    });
+    integration::log::note_fault();
+    target.lose_power();
+    target.restart();
+    check_keys(&mut target.client(), KEYS, BYTES);
+}
+
+#[test]
+fn a_change_of_rules_deletes_keys_only_when_their_target_has_them_on_its_disk() {
+    let mut servers = [server(), server()];
+    let home = tempfile::TempDir::new().unwrap();
+    let proxy = KeywayProxy::options().over(&servers).state_home(home.path()).start();
+    run(&mut proxy.client(), (0..KEYS).map(|number| format!("SET job:{number} old")));
+    wait_until("the old keys are on the disks", DEADLINE, || {
+        servers.iter().all(|server| server.unsynced_bytes() == 0).then_some(()).ok_or(())
+    });
+    // This write is synchronized at once, so the next fsync is a second away.
+    for server in &servers {
+        run(&mut server.client(), ["SET busy 1", "DEL busy"]);
+    }
+    let mut command = std::process::Command::new(integration::proxy::program());
+    command.args(["admin", "--proxy", &proxy.admin_addr().to_string()]);
+    let output = command.args(["placement", "add", "@join:job:*", "--yes"]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let target = servers.iter_mut().find(|server| keys(server) > 0).unwrap();
+    target.lose_power();
+    target.restart();
+    assert_eq!(keys(target), KEYS as u64);
+}
+
+#[test]
+fn a_move_key_by_key_warns_unless_its_target_syncs_each_write() {
+    for (policy, is_warned) in [("everysec", true), ("always", false)] {
+        let (source, target) = (server(), server());
+        run(&mut target.client(), [format!("CONFIG SET appendfsync {policy}")]);
+        let scene = Copying::start(&source);
+        let id = scene.order(&target, "0-9", json!({"method": "migrate"}));
+        let warning = wait_state(&mut scene.admin(), id, "done")["warning"].to_string();
+        assert_eq!(warning.contains("`appendfsync always`"), is_warned, "{warning}");
+    }
+}
