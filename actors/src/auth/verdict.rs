@@ -70,6 +70,17 @@ pub(crate) struct DryRun {
     scope: UserScope,
 }
 
+impl Verdict {
+    /// Whether the servers have not decided.
+    pub(crate) fn is_unchecked(&self) -> bool {
+        match self {
+            Self::Allowed => false,
+            Self::Denied(denial) => denial.error == text::ACL_UNCHECKED,
+            Self::Login(_, status) => *status == LoginStatus::Unknown,
+        }
+    }
+}
+
 impl Denial {
     /// A denial without an entry in the ACL log.
     pub(crate) fn unlogged(error: &str) -> Self {

@@ -1,11 +1,13 @@
 //! A replica becomes the primary while clients write.
 
-use integration::DEADLINE;
-use integration::RedisServer;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use integration::workload::{ProxyEndpoint, Workload};
+use integration::{DEADLINE, KeywayProxy, RawClient, RedisServer};
 use serde_json::json;
 
-use crate::scene::Scene;
+use crate::scene::{Scene, proxy_with};
 
 #[test]
 fn a_replica_that_does_not_follow_is_not_promoted() {
@@ -20,6 +22,45 @@ fn a_replica_that_does_not_follow_is_not_promoted() {
     let refused = refused.expect_err("it does not replicate the primary");
     assert!(refused.contains("does not replicate"), "{refused}");
     assert_eq!(scene.proxies[0].client().text(&["SET", "a", "1"]), "+OK\r\n");
+}
+
+#[test]
+fn a_user_of_the_servers_is_checked_by_the_new_primary() {
+    let mut scene = Scene::start(1, 0, 0);
+    let replica = RedisServer::options().replica_of(&scene.servers[0]).start();
+    scene.servers.push(replica);
+    for server in &scene.servers {
+        let user = ["ACL", "SETUSER", "app", "on", ">app", "~own:*", "+@all"];
+        assert_eq!(server.client().text(&user), "+OK\r\n");
+    }
+    let options = KeywayProxy::options().config("session_acl_users = true");
+    let proxy = proxy_with(&scene.dashboard, options);
+    scene.dashboard.add_servers(&[scene.servers[0].addr()]);
+    proxy.wait_settled();
+    // The servers check each login and each denied request, and no lock of a slot holds these.
+    let work = |mut client: RawClient, is_over: &AtomicBool| {
+        while !is_over.load(Ordering::Relaxed) {
+            client.send("AUTH app app\r\nGET foreign\r\n");
+            let replies = client.read_replies(2).escape_ascii().to_string();
+            assert!(replies.starts_with(r"+OK\r\n-NOPERM"), "{replies}");
+        }
+    };
+    let is_over = Arc::new(AtomicBool::new(false));
+    let workers = [(); 4].map(|()| {
+        let (client, is_over) = (proxy.client(), Arc::clone(&is_over));
+        std::thread::spawn(move || work(client, &is_over))
+    });
+    for server in [1, 0, 1, 0] {
+        let addr = scene.servers[server].addr().to_string();
+        scene.dashboard.wait_product("the replica follows", DEADLINE, |product| {
+            product["groups"][0]["servers"][1]["lag"].is_u64()
+        });
+        scene.dashboard.expect(&json!({"order": "promote", "group": 1, "addr": addr}));
+    }
+    is_over.store(true, Ordering::Relaxed);
+    for worker in workers {
+        worker.join().expect("no request fails");
+    }
 }
 
 mod smoke {

@@ -17,7 +17,8 @@ use std::time::Duration;
 
 use acl::{AclUser, PasswordHash};
 use command::{Args, Command, LocalCommand, Plan, Planned, TransactionCommand};
-use tokio::time::Instant;
+use routing::BackendAddr;
+use tokio::time::{Instant, timeout_at};
 
 use super::{Outcome, Request, Stage, auditing};
 use crate::auth::grants::Grants;
@@ -38,6 +39,10 @@ use crate::users::acl_log::AclEvent;
 /// A request that has waited longer than this after its check is checked again. A client can delay a request
 /// by not reading its replies, and an operator can delay it with CLIENT PAUSE.
 const VERDICT_AGE_MAX: Duration = Duration::from_millis(250);
+
+/// A failed check is only repeated on new servers within this time from its start. Later, its client may
+/// have given up, which a session does not notice while it waits for a check.
+const SWITCH_TIME_MAX: Duration = Duration::from_secs(1);
 
 const EXEC: Plan = Plan::Local(LocalCommand::Transaction(TransactionCommand::Exec));
 
@@ -271,13 +276,31 @@ fn for_each_queued(session: &SessionActor, mut visit: impl FnMut(&Args<'_>, Opti
 }
 
 /// Holds the request until `verdict` is ready, and leaves the result in `ClientState::check`.
+///
+/// If the check has failed because a server was just being replaced, as in a promotion, it leaves
+/// no result. The request is then checked again, by the new servers.
 fn hold(session: &mut SessionActor, verdict: impl Future<Output = Verdict> + 'static) {
     let check = Rc::new(Cell::new(None));
     session.client.check = Some(Rc::clone(&check));
-    hold_briefly(
-        session,
-        async move { check.set(Some((Box::new(verdict.await), Instant::now()))) },
-    );
+    let servers = Servers::new(&session.worker, &session.links.router, ConnMode::own(0));
+    let asked = session.worker.servers.with_slots.borrow().clone();
+    let deadline = Instant::now() + SWITCH_TIME_MAX;
+    hold_briefly(session, async move {
+        let verdict = verdict.await;
+        if verdict.is_unchecked() && are_replaced(&servers, &asked, deadline).await {
+            return;
+        }
+        check.set(Some((Box::new(verdict), Instant::now())));
+    });
+}
+
+/// Waits for the end of a running change of the slots. Returns whether they have other servers than
+/// `asked` before the deadline.
+async fn are_replaced(servers: &Servers, asked: &[BackendAddr], deadline: Instant) -> bool {
+    if Instant::now() >= deadline {
+        return false;
+    }
+    matches!(timeout_at(deadline, servers.list()).await, Ok(Ok(list)) if list.all() != asked)
 }
 
 /// Holds the request until `ready` has finished. Unlike in `holding.rs`, the task is not cancelled
