@@ -325,10 +325,16 @@ impl Scene<'_> {
 
     /// Looks at keys as an operator does, and measures them slowly, so that this meets the next event.
     pub(super) fn measure_keys(&mut self) {
-        for (line, expected) in [("find no-such-key", r#""primary""#), ("hotkeys", r#""keys""#)] {
+        // A dashboard without users does not show the keys of proxies with a password.
+        let hot_keys =
+            if self.site.password().is_empty() { Ok(r#""keys""#) } else { Err("`users`") };
+        for (line, expected) in [("find no-such-key", Ok(r#""primary""#)), ("hotkeys", hot_keys)] {
             let child = self.site.start_admin(&format!("--json {line}"));
             let result = child.and_then(|child| self.site.finish_admin(line, child));
-            let is_answered = result.as_ref().is_ok_and(|text| text.contains(expected));
+            let is_answered = match (&result, expected) {
+                (Ok(text), Ok(part)) | (Err(text), Err(part)) => text.contains(part),
+                _ => false,
+            };
             assert!(is_answered || self.round.has_fault(), "Y-3: {line}: {result:?}");
         }
         self.measuring = self.site.start_admin("keys usage --keys-per-second 2000").ok();
