@@ -92,7 +92,8 @@ impl ClientError {
     /// its `maxclients`, but also if it crashes at that moment.
     #[must_use]
     pub fn may_be_server_full(&self) -> bool {
-        matches!(self, Self::Io(error) if error.to_string().starts_with(crate::tls::MAY_BE_FULL))
+        let Self::Io(error) = self else { return false };
+        error.get_ref().is_some_and(|cause| cause.is::<crate::tls::EarlyClose>())
     }
 
     /// Whether the server refuses the credentials, or requires a password and received none.

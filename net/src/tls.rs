@@ -30,8 +30,10 @@ use crate::watched::WatchedFiles;
 
 static INSTALLED: OnceLock<Tls> = OnceLock::new();
 
-/// Begins the error for a server that closes a new connection at once. With TLS, a server cannot tell that it has too many clients.
-pub const MAY_BE_FULL: &str = "it may have reached its maxclients";
+/// A server has closed a new connection at once. With TLS, it cannot tell that it has too many clients.
+#[derive(Debug, thiserror::Error)]
+#[error("it may have reached its maxclients: {0}")]
+pub(crate) struct EarlyClose(std::io::Error);
 
 /// The certificates of a process. Without settings, only addresses that demand it have TLS, with the authorities of the system.
 #[derive(Debug)]

@@ -240,7 +240,7 @@ impl ResolvesClientCert for TlsClient {
 fn explain_early_close(error: io::Error) -> io::Error {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, NotConnected};
     if matches!(error.kind(), NotConnected | BrokenPipe | ConnectionReset) {
-        return io::Error::new(error.kind(), format!("{}: {error}", super::MAY_BE_FULL));
+        return io::Error::new(error.kind(), super::EarlyClose(error));
     }
     error
 }

@@ -208,7 +208,9 @@ fn answer<'o, A, T: Clone>(
     let (stats, error, timeout) = match &observed.answer {
         Ok(stats) => (Some(Cow::Borrowed(part(stats))), None, false),
         Err(Unanswered::Late) => (None, None, true),
-        Err(Unanswered::Error(cause)) => (None, Some(RemoteError { cause, stack: None }), false),
+        Err(Unanswered::MayBeFull(cause) | Unanswered::Error(cause)) => {
+            (None, Some(RemoteError { cause, stack: None }), false)
+        }
     };
     Answer { stats, error, unixtime: observed.at, timeout }
 }

@@ -445,7 +445,10 @@ pub enum Unanswered {
     /// No response in time.
     #[error("no response in time")]
     Late,
-    /// An error.
+    /// The server has closed a new connection before its TLS handshake, as it does at its `maxclients`.
+    #[error("{0}")]
+    MayBeFull(String),
+    /// Another error.
     #[error("{0}")]
     Error(String),
 }

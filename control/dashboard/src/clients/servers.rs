@@ -98,8 +98,7 @@ impl LastAnswer {
 
     /// Whether the server has closed a new connection before its TLS handshake.
     pub(crate) fn may_be_full(&self) -> bool {
-        let Err(Unanswered::Error(text)) = &self.observed.answer else { return false };
-        text.starts_with(net::tls::MAY_BE_FULL)
+        matches!(self.observed.answer, Err(Unanswered::MayBeFull(_)))
     }
 
     /// For how long a server without an answer has been silent at a time.
@@ -203,6 +202,7 @@ impl Servers {
         let read = self.talk(addr, async |client| self.read_info(addr, client).await);
         let answer = within(ANSWER_TIMEOUT, read).await.map_err(|error| match error {
             ClientError::Timeout(_) => Unanswered::Late,
+            error if error.may_be_server_full() => Unanswered::MayBeFull(error.to_string()),
             error => Unanswered::Error(error.to_string()),
         });
         self.note(addr, seen, answer.clone());

@@ -25,7 +25,9 @@ impl fmt::Display for StateError {
                 let setting = config::setting_names().server_password;
                 write!(formatter, "{addr}: {error}; its password must be `{setting}`")
             }
-            Unanswered::Error(error) => write!(formatter, "{addr}: {error}"),
+            Unanswered::MayBeFull(error) | Unanswered::Error(error) => {
+                write!(formatter, "{addr}: {error}")
+            }
         }
     }
 }
