@@ -71,6 +71,10 @@ const HELD_PAUSE: Duration = Duration::from_millis(5);
 /// added to this time.
 const HELD_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// A request that has waited this long for its connection, such as in the queue of TLS handshakes,
+/// counts as held. A shorter wait is a part of sending it, which a client may not await.
+const SLOW_OPENING: Duration = Duration::from_secs(1);
+
 /// The pause before a request that a node of a Redis Cluster has refused is sent again.
 const REDIRECTED_PAUSE: Duration = Duration::from_millis(100);
 
@@ -429,9 +433,11 @@ impl Servers {
         &self,
         reservation: Reservation,
     ) -> Result<DedicatedConn, RequestFailure> {
+        let begun = Instant::now();
         let conn = DedicatedConn::open(&self.worker, reservation, self.mode()).await?;
-        // The request may have waited long for its turn to open a connection.
-        self.check_client()?;
+        if begun.elapsed() >= SLOW_OPENING {
+            self.check_client()?;
+        }
         Ok(conn)
     }
 
