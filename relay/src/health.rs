@@ -11,7 +11,7 @@ use slog::{Logger, info, warn};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::probe::probe;
+use crate::probe::{ProbeError, probe};
 use crate::stats::EndpointStats;
 
 /// The running checks of a service.
@@ -58,10 +58,15 @@ impl Checks {
 async fn watch(endpoint: Arc<EndpointStats>, settings: HealthCheck, log: Logger) {
     let mut streak = Streak::default();
     let mut is_first = true;
+    let mut has_passed = false;
     loop {
         let begun = Instant::now();
         let result = probe(endpoint.addr, &settings.checker, settings.timeout).await;
-        if !result.as_ref().is_err_and(|error| error.is_local()) {
+        has_passed |= result.is_ok();
+        // A shortage on this machine says nothing about the endpoint. But an address that this
+        // machine can never use, such as one of IPv6 without that protocol, gives the same error.
+        let is_shortage = has_passed && result.as_ref().is_err_and(ProbeError::is_local);
+        if !is_shortage {
             let before = endpoint.is_healthy();
             // An earlier verdict may come from a mistake in earlier settings, so one success is enough to end it.
             let verdict = if is_first && result.is_ok() {
