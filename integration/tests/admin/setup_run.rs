@@ -69,6 +69,23 @@ fn nothing_changes_without_consent() {
     assert_eq!((operator.read("site/site.toml"), operator.read("tasks")), (before, String::new()));
 }
 
+#[test]
+fn only_a_machine_that_does_not_answer_counts_as_switched_off() {
+    let operator = Operator::new();
+    for (error, is_off) in [
+        ("ssh: connect to host 127.83.0.2 port 22: No route to host", true),
+        ("keeper@127.83.0.2: Permission denied (publickey).", false),
+        ("Host key verification failed.", false),
+    ] {
+        operator.write("ssh", &format!("#!/bin/sh\necho '{error}' >&2\nexit 255\n"));
+        let home = operator.0.path();
+        let mut command = std::process::Command::new("sh");
+        command.arg(home.join("site/on_machine")).args(["127.83.0.2", "leave"]);
+        let output = command.env("PATH", format!("{}:/usr/bin:/bin", home.display())).output();
+        assert_eq!(output.unwrap().status.success(), is_off, "{error}");
+    }
+}
+
 mod smoke {
     use super::*;
 
