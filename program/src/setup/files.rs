@@ -53,6 +53,12 @@ const QUICK_CRASH: &str = "\
 crash-memcheck-enabled no
 ";
 
+/// For `server.conf`. The default is as long as `failover_after`.
+const EARLY_BUSY: &str = "\
+# A server is silent until a script has run for this time. After 5 seconds of silence, it would be replaced.
+lua-time-limit 3000
+";
+
 /// For `server.conf`. Three proxies have up to 10,000 clients each.
 const MANY_CLIENTS: &str = "\
 # Each client of a proxy may need a connection of its own, for a blocking command or a transaction.
@@ -295,6 +301,7 @@ fn server_settings(site: &Site, values: &Values) -> String {
     };
     if site.has_failover_settings() {
         settings += QUICK_CRASH;
+        settings += EARLY_BUSY;
         settings += MANY_CLIENTS;
         settings += &replica_buffer(site.memory);
     }

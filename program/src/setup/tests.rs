@@ -279,6 +279,7 @@ fn applications_wait_for_a_failover_unless_the_site_is_a_cache() {
         assert_eq!(served.dashboard.failover_hold.as_secs(), hold);
         assert_eq!(served.proxy.server_failures, failures);
         assert!(scene.read("a/etc/keyway/server.conf").contains("\ncrash-memcheck-enabled no\n"));
+        assert!(scene.read("a/etc/keyway/server.conf").contains("\nlua-time-limit 3000\n"));
     }
 }
 
