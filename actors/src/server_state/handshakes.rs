@@ -74,7 +74,7 @@ mod tests {
         let addr = "rediss://127.0.0.1:6379".parse().unwrap();
         let opening = async || {
             // The clock is paused, so the handshake takes no real time.
-            let _ = timeout(HANDSHAKE, std::future::pending::<()>()).await;
+            tokio::time::sleep(HANDSHAKE).await;
             if is_down { Err(RequestFailure::BackendDown) } else { Ok(()) }
         };
         let begun = Instant::now();
