@@ -124,6 +124,9 @@ pub(crate) struct Comparison {
 impl Comparison {
     /// A server that may have keys which the primary lacks. A former replica that is kept also
     /// counts while it is silent or loading, because it will return with those keys.
+    ///
+    /// A silent server that was never seen as a replica does not count. It is a dead primary whose
+    /// successor was chosen, or it was down before this dashboard knew the group.
     pub(crate) fn other_copy(&self) -> Option<&str> {
         let may_have_more = |addr: &str, state: &ReplicaState| match state {
             ReplicaState::OnlyCopy => true,
