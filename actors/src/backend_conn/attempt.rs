@@ -83,6 +83,7 @@ impl Handler<ConnectFinished> for BackendConnActor {
                 self.worker.clock.refresh();
                 self.is_late = true;
                 self.status.is_password_refused.set(false);
+                self.refusal = None;
                 self.connected_ms = self.worker.clock.now_ms();
                 self.last_io_ms = self.connected_ms;
                 self.status.read_ms.set(self.connected_ms);

@@ -33,7 +33,9 @@ use super::units::UnitReader;
 use super::{
     BackendConnActor, BackendRole, Before, ConnState, ConnStatus, ForwardBatch, Loss, ReplyTo, Run,
 };
+use crate::message::client_error::RequestFailure;
 use crate::message::reply::{Piece, Reply, ReplyBatch, ReplySpan};
+use crate::stats::refusals::state_error;
 use crate::stats::slow_log::{Stamps, wrapped};
 
 /// Replies of at least this size are sent in pieces.
@@ -252,6 +254,9 @@ impl BackendConnActor {
         } else if let Some(elsewhere) = elsewhere {
             self.flush_collected(data, collected);
             self.retry_front(elsewhere);
+        } else if piece == Piece::Whole && !request.is_unit && self.counts_as_down(bytes) {
+            self.flush_collected(data, collected);
+            self.fail_front_as_unsent();
         } else {
             if collected.replies.is_empty() {
                 collected.start = range.start;
@@ -327,6 +332,24 @@ impl BackendConnActor {
             self.status.become_state(ConnState::Stale);
         }
         is_refused
+    }
+
+    /// Whether a reply is the LOADING of a primary, which the client must not get directly. Only its
+    /// session knows whether the client would then repeat other writes (INVARIANT V-6).
+    fn counts_as_down(&self, reply: &[u8]) -> bool {
+        resp::reply::is_error(reply)
+            && state_error(reply) == Some("LOADING")
+            && self.status.target.role == BackendRole::Primary
+            && self.worker.shared.disconnects_on_failure()
+    }
+
+    #[cold]
+    fn fail_front_as_unsent(&self) {
+        if let Some((run, request)) = self.in_flight.front()
+            && let Some(reply_to) = &run.reply_to
+        {
+            self.fail(reply_to, &[*request], RequestFailure::BackendDown, self.stamps_of(run));
+        }
     }
 
     fn retry_front(&mut self, elsewhere: Elsewhere) {

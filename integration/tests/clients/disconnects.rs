@@ -86,6 +86,29 @@ fn a_pipeline_keeps_its_errors_if_another_request_has_written() {
     assert_eq!(replies(&mut client, 1), LOADING);
 }
 
+#[test]
+fn the_loading_of_a_connected_server_repeats_no_write_either() {
+    let mut groups = TwoGroups::with(options());
+    groups.two.restart_with(|server| server.option("enable-debug-command", "yes"));
+    wait_until("the proxy has connected again", DEADLINE, || {
+        let reply = replies(&mut sent(&groups, "SET {dead} 1"), 1);
+        if reply == "+OK " { Ok(()) } else { Err(reply) }
+    });
+    let mut operator = groups.two.client();
+    let slowly = "CONFIG SET key-load-delay 100000 loading-process-events-interval-bytes 1024";
+    send(
+        &mut operator,
+        &format!("{slowly};DEBUG POPULATE 1000 key 2000;CONFIG SET rdbcompression no"),
+    );
+    assert_eq!(replies(&mut operator, 3), "+OK +OK +OK ");
+    send(&mut operator, "DEBUG RELOAD");
+    wait_until("the server loads", DEADLINE, || {
+        groups.two.info("persistence", "loading").filter(|loading| loading == "1").ok_or(())
+    });
+    assert_eq!(replies(&mut sent(&groups, "INCR {live};GET {dead}"), 2), format!(":1 {DOWN}"));
+    assert_eq!(replies(&mut sent(&groups, "GET {live};INCR {dead}"), 2), format!("$1 1 {LOADING}"));
+}
+
 /// Sends pieces without a pause, each after the replies to the one before. `{long}` is a long value. Returns the last replies, or
 /// nothing if the connection is closed instead.
 fn last_replies(groups: &TwoGroups, pieces: &[&str]) -> String {
