@@ -81,11 +81,18 @@ struct State {
 }
 
 /// The clients of a topic, by id.
-#[derive(Default)]
 struct Audience {
+    /// When its first client subscribed.
+    since: Instant,
     clients: BTreeMap<u64, Subscription>,
     /// All servers have confirmed the subscription.
     is_confirmed: bool,
+}
+
+impl Audience {
+    fn new() -> Self {
+        Self { since: Instant::now(), clients: BTreeMap::new(), is_confirmed: false }
+    }
 }
 
 /// The subscription of one client to one topic.
@@ -363,7 +370,7 @@ impl Subscribers {
         let state = &mut *self.state.borrow_mut();
         let mut confirmations = Vec::new();
         for topic in topics {
-            let audience = state.topics.entry(topic.clone()).or_default();
+            let audience = state.topics.entry(topic.clone()).or_insert_with(Audience::new);
             let subscription =
                 || Subscription { reply_to: reply_to.clone(), is_active: false, tap: None };
             audience.clients.entry(client).or_insert_with(subscription);

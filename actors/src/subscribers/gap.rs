@@ -74,7 +74,7 @@ impl Gap {
         let has_waited =
             matches!(error, ClientError::Timeout(time) if *time >= worker.reply_timeout());
         if self.deadline.take_if(|deadline| has_waited || Instant::now() >= *deadline).is_some() {
-            self.close_subscribers(subscribers);
+            self.close_subscribers(subscribers, Instant::now());
         }
     }
 
@@ -85,17 +85,21 @@ impl Gap {
             _ => self.was_refused,
         };
         if !has_restarted || subscribers.worker.shared.disconnects_on_failure() {
-            self.close_subscribers(subscribers);
+            self.close_subscribers(subscribers, Instant::now());
         }
     }
 
-    fn close_subscribers(&self, subscribers: &Subscribers) {
+    /// Closes the clients of the topics that were subscribed at the end of the gap.
+    fn close_subscribers(&self, subscribers: &Subscribers, end: Instant) {
         let is_affected = |topic: &Topic| {
             subscribers.needs(topic, self.server)
                 || (self.was_source && topic.kind != TopicKind::SlotChannel)
         };
         let topics = &mut subscribers.state.borrow_mut().topics;
-        for (_, audience) in topics.iter_mut().filter(|(topic, _)| is_affected(topic)) {
+        for (topic, audience) in topics {
+            if !is_affected(topic) || audience.since > end {
+                continue;
+            }
             audience.is_confirmed = false;
             for subscription in audience.clients.values_mut() {
                 subscribers.report_gap(subscription);
@@ -120,11 +124,12 @@ impl Subscribers {
     }
 
     /// Reports a gap: a server has got its slots before the worker had subscribed there, and its predecessor
-    /// has not repeated its first messages.
-    pub(super) fn report_missing_overlap(&self, successor: &BackendAddr) {
+    /// has not repeated its first messages. That can take seconds to show. Topics from after the `switch` have
+    /// missed nothing, because their clients have waited for the successor.
+    pub(super) fn report_missing_overlap(&self, successor: &BackendAddr, switch: Instant) {
         self.worker.counters.subscription_gaps_total.add(1);
         if self.worker.shared.disconnects_on_failure() {
-            Gap::new(self, successor, None).close_subscribers(self);
+            Gap::new(self, successor, None).close_subscribers(self, switch);
         }
     }
 

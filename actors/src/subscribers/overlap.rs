@@ -45,13 +45,14 @@ pub(super) async fn end_with_marker(
     new: Vec<Server>,
 ) {
     let Some(marker) = &succession.marker else { return };
+    let switch = Instant::now();
     old.iter().for_each(|(_, link)| link.overlaps.update(|count| count + 1));
     // Other proxies may still publish on the old primaries.
     sleep(UNUSED_TIME).await;
     let exchange = exchange_marker(&subscribers.worker, &succession, marker, &old, &new);
     let is_complete = matches!(timeout(OVERLAP_MAX, exchange).await, Ok(Ok(())));
     if !is_complete {
-        new.iter().for_each(|(addr, _)| subscribers.report_missing_overlap(addr));
+        new.iter().for_each(|(addr, _)| subscribers.report_missing_overlap(addr, switch));
     }
     old.iter().for_each(|(_, link)| link.overlaps.update(|count| count - 1));
     new.iter().for_each(|(_, link)| link.add(Change::Unsubscribe(marker.clone())));

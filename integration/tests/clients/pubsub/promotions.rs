@@ -95,6 +95,22 @@ fn check_with_second_answer(answer: &'static str) {
 }
 
 #[test]
+fn only_the_subscribers_from_before_an_unannounced_switch_are_closed() {
+    let (mut old, new) = (RedisServer::start(), RedisServer::start());
+    // With one worker, both clients share the connections to the servers.
+    let options = KeywayProxy::options().workers(1).config("server_failures = 'disconnect'");
+    let proxy = online_over(&old, options);
+    let mut earlier = subscribed(&proxy, &["SUBSCRIBE", "news"]);
+    old.kill();
+    assign_all(&proxy, new.addr());
+    wait_subscribed(&new);
+    let mut later = subscribed(&proxy, &["SUBSCRIBE", "later"]);
+    earlier.expect_closed();
+    new.client().text(&["PUBLISH", "later", "1"]);
+    expect(&mut later, &message("later", "1"));
+}
+
+#[test]
 fn equal_messages_of_two_primaries_are_no_duplicates() {
     let [old, new] = [(); 2].map(|()| RedisServer::start());
     let proxy = online_over(&old, KeywayProxy::options());
