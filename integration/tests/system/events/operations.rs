@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use super::{REQUEST_TIME, Scene};
 use crate::clients::ask;
 use crate::judge::Harm;
-use crate::round::{OLD_DATABASE, check_old_keys};
+use crate::round::{OLD_DATABASE, check_old_keys, may_lose_old_keys};
 
 /// They move about half of the old keys and of those of the clients, in both directions.
 pub(crate) const NEW_RULES: &str = "old:1*=a own:*=xa";
@@ -149,7 +149,8 @@ impl Scene<'_> {
             .or_else(|refusal| self.confirm_moves(&refusal).and_then(|()| self.site.admin(&line)))
     }
 
-    /// A group whose targets have restarted keeps its old keys (M-7). The operator finds that none is missing, and follows the refusal.
+    /// A group whose targets have restarted keeps its old keys (M-7). The operator finds that none is missing, unless a target
+    /// had the only copy of some, and follows the refusal.
     fn give_up_kept_keys(&self, refusal: &str) {
         let is_reported = |product: Value| {
             product["details"].as_array().unwrap().iter().any(|it| it["kind"] == "kept_keys")
@@ -158,7 +159,9 @@ impl Scene<'_> {
         if let Some(line) = commands.find(|line| line.starts_with("group drain"))
             && self.site.status().is_ok_and(is_reported)
         {
-            check_old_keys(&self.site.rows, self.site.proxies[0].client());
+            if !may_lose_old_keys(&self.round.rows) {
+                check_old_keys(&self.site.rows, self.site.proxies[0].client());
+            }
             self.site.admin(line).unwrap();
         }
     }
