@@ -71,6 +71,8 @@ class SiteCase(Case):
     def attempt(self, line, is_interrupted=False):
         """Answers the question of a task, and returns its exit status and its output."""
         command, options = self.machines.operator(line)
+        # A shell that starts the tests in the background makes them and their children ignore SIGINT.
+        command = ["env", "--default-signal=INT", *command]
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
         with subprocess.Popen(command, text=True, start_new_session=True, **pipes, **options) as process:
 
