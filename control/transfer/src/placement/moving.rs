@@ -26,7 +26,7 @@ use crate::confirm::{ReadReplicas, Replicated, Side, await_replicas};
 use crate::copy::source::{ServerVersion, server_time};
 use crate::copy::values::requests_for;
 use crate::error::key_text;
-use crate::fsync::{await_fsync, syncs_each_second};
+use crate::fsync::{FsyncSettings, await_fsync};
 use crate::server::scan::sizes;
 use crate::server::{Questions, ServerConn, ServerError};
 use crate::shared::compare::fingerprints;
@@ -129,12 +129,10 @@ impl<'m, 'c> KeyMover<'m, 'c> {
             for keys in keys.chunks(BATCH_KEYS_MAX) {
                 let own = sizes(&mut source.conn, keys).await?;
                 let other = sizes(&mut target.conn, keys).await?;
-                for (key, size, exists) in keys
-                    .iter()
-                    .zip(own)
-                    .zip(other)
-                    .filter_map(|((key, own), other)| Some((key, own?, other.is_some())))
-                {
+                let mut doubles = Vec::new();
+                let mut double_sizes = Vec::new();
+                for ((key, own), other) in keys.iter().zip(own).zip(other) {
+                    let Some(size) = own else { continue };
                     if size > KEY_BYTES_MAX {
                         return Err(ServerError::Unfit(format!(
                             "the key `{}` has more than {} MB: first move its new slot to {}, \
@@ -144,10 +142,23 @@ impl<'m, 'c> KeyMover<'m, 'c> {
                             route.0
                         )));
                     }
-                    if exists && !source.is_redundant_with(target, key).await? {
+                    // A key that the target has needs no room there. But its entry in `needed` lets
+                    // the replicas of that target be checked.
+                    let needed = needed.entry(&route.1).or_default();
+                    match other {
+                        None => *needed += size,
+                        Some(other_size) => {
+                            doubles.push(key.as_slice());
+                            double_sizes.push(size.max(other_size));
+                        }
+                    }
+                }
+                for (batch, _) in batches(&doubles, double_sizes) {
+                    let verdicts = source.are_redundant_with(target, batch).await?;
+                    if let Some((key, _)) = batch.iter().zip(verdicts).find(|(_, is_same)| !is_same)
+                    {
                         return Err(conflict(key, [&route.0, &route.1], route.2));
                     }
-                    *needed.entry(&route.1).or_default() += size;
                 }
             }
         }
@@ -221,17 +232,10 @@ impl<'m, 'c> KeyMover<'m, 'c> {
         let [source, target] = self.ends(route).await?;
         source.discard_staged().await?;
         target.discard_staged().await?;
-        let mut batches = Vec::new();
-        for mut keys in keys.chunks(BATCH_KEYS_MAX) {
-            let mut sizes = sizes(&mut source.conn, keys).await?.into_iter();
-            while !keys.is_empty() {
-                let mut bytes = 0;
-                let last = sizes.position(|size| {
-                    bytes += size.unwrap_or(0);
-                    bytes >= BATCH_BYTES as u64
-                });
-                let batch =
-                    keys.split_off(..last.map_or(keys.len(), |last| last + 1)).unwrap_or_default();
+        let mut all_copied = Vec::new();
+        for keys in keys.chunks(BATCH_KEYS_MAX) {
+            let sizes = sizes(&mut source.conn, keys).await?;
+            for (batch, bytes) in batches(keys, sizes.into_iter().map(Option::unwrap_or_default)) {
                 if goal == Goal::New {
                     target.check_room(bytes).await?;
                 }
@@ -239,17 +243,17 @@ impl<'m, 'c> KeyMover<'m, 'c> {
                 let copied = source.copy_to(target, batch, goal).await?;
                 if !copied.is_empty() {
                     let replicated = target.await_replicas(change, Side::Target).await?;
-                    batches.push(CopiedBatch { keys: copied, replicated });
+                    all_copied.push(CopiedBatch { keys: copied, replicated });
                 }
             }
         }
-        Ok(batches)
+        Ok(all_copied)
     }
 
-    /// Whether the move of these keys has to wait for the disk of a target.
+    /// Whether the move of these keys may have to wait for the disk of a target.
     pub(super) async fn awaits_fsync(&mut self, found: &Misplaced) -> Result<bool, ServerError> {
         for target in self.targets(found) {
-            if syncs_each_second(&mut target.conn).await? {
+            if FsyncSettings::of(&mut target.conn).await?.delay_writes() {
                 return Ok(true);
             }
         }
@@ -342,6 +346,7 @@ impl Server {
     ) -> Result<Vec<Vec<u8>>, ServerError> {
         let mut questions = Questions::new("EXISTS");
         let mut missing = Vec::new();
+        let mut doubles = Vec::new();
         let mut copied = Vec::new();
         keys.iter().for_each(|key| questions.push(&[b"EXISTS", key]));
         let own = self.expect_all(&questions, b"EXISTS").await?;
@@ -351,15 +356,17 @@ impl Server {
             match [own, other].map(|reply| reply.as_integer() != Some(0)) {
                 [false, _] => {}
                 [true, false] => missing.push(key.clone()),
-                _ if self.is_redundant_with(target, key).await? => copied.push(key.clone()),
-                _ if goal == Goal::Old => {}
-                _ => {
-                    return Err(conflict(
-                        key,
-                        [self.conn.addr(), target.conn.addr()],
-                        self.conn.database(),
-                    ));
-                }
+                [true, true] => doubles.push(key.as_slice()),
+            }
+        }
+        for (key, is_redundant) in
+            doubles.iter().zip(self.are_redundant_with(target, &doubles).await?)
+        {
+            if is_redundant {
+                copied.push(key.to_vec());
+            } else if goal == Goal::New {
+                let servers = [self.conn.addr(), target.conn.addr()];
+                return Err(conflict(key, servers, self.conn.database()));
             }
         }
         let staged = self.stage(target, &missing).await?;
@@ -442,7 +449,7 @@ impl Server {
             let has_expired = deadline.is_some_and(|deadline| deadline <= now);
             if reply.as_integer() == Some(1)
                 || has_expired
-                || self.is_redundant_with(target, key).await?
+                || self.are_redundant_with(target, &[key.as_slice()]).await? == [true]
             {
                 copied.push((*key).clone());
             } else if let Some(error) = reply.as_error() {
@@ -458,31 +465,61 @@ impl Server {
         Ok(copied)
     }
 
-    /// Whether deleting a key here loses nothing, because the other server has the same value, or the key has expired.
-    async fn is_redundant_with(
+    /// For each key, whether deleting it here loses nothing, because the other server has the same value, or
+    /// the key has expired. After an interruption, both servers may have all keys of a change.
+    async fn are_redundant_with(
         &mut self,
         other: &mut Self,
-        key: &[u8],
-    ) -> Result<bool, ServerError> {
+        keys: &[&[u8]],
+    ) -> Result<Vec<bool>, ServerError> {
         debug_assert_eq!(
             self.conn.database(),
             other.conn.database(),
             "a key of another database is no copy"
         );
-        let theirs = fingerprints(&mut other.conn, &[key]).await?;
-        let is_alike = fingerprints(&mut self.conn, &[key]).await? == theirs;
+        let their_prints = fingerprints(&mut other.conn, keys).await?;
+        let own_prints = fingerprints(&mut self.conn, keys).await?;
+        let mut questions = Questions::new("TYPE");
+        keys.iter().for_each(|key| questions.push(&[b"TYPE", key]));
         // A fingerprint leaves out the content of module types, and has only the registers of a
-        // HyperLogLog. So for these types and for strings, the bytes are compared, too.
-        let command: &[u8] = match self.conn.expect(&[b"TYPE", key]).await?.as_str() {
-            Some("none") => return Ok(true),
-            Some("hash" | "list" | "set" | "zset" | "stream") => return Ok(is_alike),
-            Some("string") => b"GET",
-            _ => b"DUMP",
+        // HyperLogLog. So for these types and for strings, the bytes are compared, too. For the
+        // other types, TYPE stands in for a read.
+        let mut reads = Questions::new("read for comparison");
+        for (key, kind) in keys.iter().zip(self.expect_all(&questions, b"TYPE").await?) {
+            let command: &[u8] = match kind.as_str() {
+                Some("none" | "hash" | "list" | "set" | "zset" | "stream") => b"TYPE",
+                Some("string") => b"GET",
+                _ => b"DUMP",
+            };
+            reads.push(&[command, key]);
+        }
+        let their_bytes = other.conn.ask_all(&reads).await?;
+        let own_bytes = self.expect_all(&reads, b"read for comparison").await?;
+        // ORDER: this is asked last, so that it covers a key that has expired during the comparison.
+        let kinds = self.expect_all(&questions, b"TYPE").await?;
+        let is_redundant = |(index, kind): (usize, &Value)| {
+            kind.as_str() == Some("none")
+                || (own_prints.get(index) == their_prints.get(index)
+                    && own_bytes.get(index) == their_bytes.get(index))
         };
-        Ok(is_alike
-            && self.conn.expect(&[command, key]).await?
-                == other.conn.expect(&[command, key]).await?)
+        Ok(kinds.iter().enumerate().map(is_redundant).collect())
     }
+}
+
+/// Splits keys with these sizes into batches of about [`BATCH_BYTES`]. Returns each with its size.
+fn batches<K>(mut keys: &[K], sizes: impl IntoIterator<Item = u64>) -> Vec<(&[K], u64)> {
+    let mut sizes = sizes.into_iter();
+    let mut all = Vec::new();
+    while !keys.is_empty() {
+        let mut bytes = 0;
+        let last = sizes.position(|size| {
+            bytes += size;
+            bytes >= BATCH_BYTES as u64
+        });
+        let length = last.map_or(keys.len(), |last| last + 1);
+        all.push((keys.split_off(..length).unwrap_or_default(), bytes));
+    }
+    all
 }
 
 fn conflict(key: &[u8], [one, other]: [&BackendAddr; 2], database: u32) -> ServerError {
