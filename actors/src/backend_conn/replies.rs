@@ -31,7 +31,8 @@ use super::scripts::{Next, Stage};
 use super::tracking::take_message;
 use super::units::UnitReader;
 use super::{
-    BackendConnActor, BackendRole, Before, ConnState, ConnStatus, ForwardBatch, Loss, ReplyTo, Run,
+    BackendConnActor, BackendRole, Before, ConnState, ConnStatus, ForwardBatch, ForwardRequest,
+    Loss, ReplyTo, Run,
 };
 use crate::message::client_error::RequestFailure;
 use crate::message::reply::{Piece, Reply, ReplyBatch, ReplySpan};
@@ -348,7 +349,9 @@ impl BackendConnActor {
         if let Some((run, request)) = self.in_flight.front()
             && let Some(reply_to) = &run.reply_to
         {
-            self.fail(reply_to, &[*request], RequestFailure::BackendDown, self.stamps_of(run));
+            // `take_piece` has told the router that a redirected request is answered.
+            let request = ForwardRequest { redirections: 0, ..*request };
+            self.fail(reply_to, &[request], RequestFailure::BackendDown, self.stamps_of(run));
         }
     }
 
