@@ -58,7 +58,7 @@ impl Checks {
 async fn watch(endpoint: Arc<EndpointStats>, settings: HealthCheck, log: Logger) {
     let mut streak = Streak::default();
     let mut is_first = true;
-    let mut has_passed = false;
+    let mut has_passed = endpoint.is_healthy() == Some(true);
     loop {
         let begun = Instant::now();
         let result = probe(endpoint.addr, &settings.checker, settings.timeout).await;
