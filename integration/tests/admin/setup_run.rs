@@ -76,6 +76,7 @@ fn only_a_machine_that_does_not_answer_counts_as_switched_off() {
         ("ssh: connect to host 127.83.0.2 port 22: No route to host", true),
         ("keeper@127.83.0.2: Permission denied (publickey).", false),
         ("Host key verification failed.", false),
+        ("ssh: connect to host 127.83.0.2 port 22: Connection refused", false),
     ] {
         operator.write("ssh", &format!("#!/bin/sh\necho '{error}' >&2\nexit 255\n"));
         let home = operator.0.path();
