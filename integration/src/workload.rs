@@ -331,18 +331,17 @@ impl Workload {
                 Some(Value::Error(text)) => Some(text.clone()),
                 _ => lost.as_ref().map(ToString::to_string),
             };
-            report.failures.extend(error.map(|text| {
-                FailedRequest {
+            if let Some(text) = error {
+                // The failure of any request of a pipeline can close its connection.
+                let causes = if lost.is_some() { requests } else { std::slice::from_ref(request) };
+                let parts = causes.iter().flat_map(|cause| &cause.parts);
+                report.failures.push(FailedRequest {
                     endpoint: connection.endpoint,
-                    slots: request
-                        .parts
-                        .iter()
-                        .map(|(key, _)| routing::slot_of(&key.name).index())
-                        .collect(),
+                    slots: parts.map(|(key, _)| routing::slot_of(&key.name).index()).collect(),
                     times: [sent, SystemTime::now()],
                     text,
-                }
-            }));
+                });
+            }
             let sequence = connection.sequence;
             connection.sequence += 1;
             let ended_ns = self.now_ns();
