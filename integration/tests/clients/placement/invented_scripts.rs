@@ -143,7 +143,10 @@ fn check_application(seed: u64) {
             }
         }
     }
-    assert!(servers.iter().all(|server| keys(server) > 0), "seed {seed}: {text}");
+    // A script whose keys share no namespace needs its whole database in one slot.
+    let is_joined = printed(&[proxy], "placement list").contains("@join:*@0");
+    let is_spread = servers.iter().all(|server| keys(server) > 0);
+    assert_eq!(is_spread, !is_joined, "seed {seed}: {text}");
 }
 
 fn check_applications(first: u64, count: u64) {
