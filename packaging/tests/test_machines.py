@@ -362,7 +362,7 @@ class Earlier(Tasks):
         self.machines.shell((self.site / "steps.txt").read_text())
         self.console(2, "echo 'hz 17' >>/etc/keyway/server.conf")
 
-    def test_one_command_upgrades_a_site_and_keeps_its_edits(self):
+    def test_one_command_upgrades_a_site_with_its_edits_and_it_can_return(self):
         self.create_as_earlier_manual()
         self.start_load()
         self.machines.use_package(dist("*.deb"))
@@ -373,4 +373,18 @@ class Earlier(Tasks):
         self.run_all(3, self.restart)
         self.assertEqual(self.connect(3, port=19000).info("clients")["maxclients"], 777)
         self.console(2, "grep 'hz 17' /etc/keyway/server.conf && grep appendonlydir /etc/systemd/system/keyway-server@.service")
+        self.roll_back()
         self.check_load()
+
+    def roll_back(self):
+        """The earlier version serves what the later one has stored, and survives the loss of a machine."""
+        self.machines.shell(*self.commands("upgrade", "Return a site to 0.4.0"))
+        self.machines.use_package(self.package)
+        product = self.wait_healthy(3)
+        self.assertEqual((set(product["dashboard_versions"].values()), product["durability"]), ({"0.4.0"}, "on"))
+        self.console(2, "! grep appendonlydir /etc/systemd/system/keyway-server@.service")
+        self.lose(2)
+        self.machines.switch_on(self.host(2))
+        self.machines.wait_started(self.host(2))
+        self.machines.shell("keyway admin apply site/groups.toml --yes --primaries --wait")
+        self.wait_healthy(3)
