@@ -382,7 +382,12 @@ fn a_replica_can_be_chosen_while_keys_move_to_its_group_one_by_one() {
         });
     });
     let addr = scene.servers[replica].addr().to_string();
-    scene.dashboard.confirm(&json!({"order": "promote", "group": 2, "addr": addr})).unwrap();
+    let promotion = json!({"order": "promote", "group": 2, "addr": addr});
+    let refusal = scene.dashboard.order(&promotion).unwrap_err();
+    assert!(refusal.contains("would be lost however old it is"), "{refusal}");
+    let problems = scene.dashboard.product().unwrap()["details"].to_string();
+    assert!(problems.contains("a promotion also loses each of their keys"), "{problems}");
+    scene.dashboard.confirm(&promotion).unwrap();
     // The key would count as a stray one, and the old primary as another copy.
     scene.servers[replica].client().command(&["DEL", "only-here"]);
     let old = scene.servers[1].addr().to_string();

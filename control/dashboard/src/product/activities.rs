@@ -224,6 +224,14 @@ impl Product {
         })
     }
 
+    /// Whether keys are arriving in a group one by one. Each request of a client then moves its key.
+    pub(crate) fn receives_keys(&self, group: u16) -> bool {
+        self.activities().iter().any(|activity| match activity {
+            Activity::MoveByKey { source, target, .. } => *target == group && *source != 0,
+            _ => false,
+        })
+    }
+
     /// Refuses an operation that has to wait.
     pub(crate) fn admit(&self, operation: Operation) -> Result<(), Refusal> {
         #[cfg(feature = "sim")]

@@ -36,6 +36,8 @@ pub(super) struct GroupFacts<'a> {
     pub(super) is_used: bool,
     /// A copy has left keys in the group.
     pub(super) has_leftovers: bool,
+    /// Keys are arriving one by one, also through the requests of clients.
+    pub(super) receives_keys: bool,
     pub(super) demands: Demands,
     pub(super) silent: Option<&'a SilentPrimaryReport>,
     /// Why the group's primary executes no writes.

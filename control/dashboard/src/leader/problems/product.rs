@@ -49,6 +49,7 @@ pub(crate) fn of_groups(
                 slots: slots.get(&group.id).map_or(&[], Vec::as_slice),
                 is_used: used.contains(&group.id),
                 has_leftovers: with_leftovers.contains(&group.id),
+                receives_keys: product.receives_keys(group.id),
                 silent: silent.iter().find(|one| one.group == group.id),
                 write_refusal: control.servers.write_refusal(&compared.lineage.primary),
                 growth: control.servers.growth(&compared.lineage.primary),

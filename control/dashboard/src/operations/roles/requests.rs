@@ -372,6 +372,14 @@ fn risks(control: &Control, look: &Look, addr: &str, state: &ServerState) -> Vec
             slot_set(&slots)
         )
     });
+    let is_other_copy = look.verdict(addr) == Some(&ReplicaState::OnlyCopy);
+    let arrived =
+        (is_other_copy && control.read(|product| product.receives_keys(*id))).then(|| {
+            format!(
+                "slots migrate to group {id}: each key that a client has used since {addr} stopped \
+             following is only on {primary}, and would be lost however old it is"
+            )
+        });
     let restored = compared.lineage.restores_until.map(|_| {
         format!("an operator restores {primary} from a file: clients would not get these keys")
     });
@@ -379,7 +387,7 @@ fn risks(control: &Control, look: &Look, addr: &str, state: &ServerState) -> Vec
         .lineage
         .has_refused(addr)
         .then(|| format!("{addr} has refused commands of its primary, and lacks their writes"));
-    [own, refused, hidden, moved, restored].into_iter().flatten().collect()
+    [own, refused, hidden, moved, arrived, restored].into_iter().flatten().collect()
 }
 
 /// What a replica is known to lack, by the last answers of its primary.

@@ -154,6 +154,10 @@ impl GroupFacts<'_> {
         }
         text += ". A synchronization deletes its keys, and a promotion hides the writes that \
              only the primary has";
+        if self.receives_keys {
+            text += ". Slots migrate to this group, so a promotion also loses each of their keys \
+                 that a client has used meanwhile, however old it is";
+        }
         Problem::new(ProblemKind::OnlyCopy, text).with_choices(choices)
     }
 
