@@ -415,6 +415,31 @@ fn a_move_waits_for_the_choice_between_two_copies_of_its_target() {
 }
 
 #[test]
+fn a_change_of_rules_is_refused_until_the_choice_between_two_copies() {
+    let mut scene = Scene::start(2);
+    let slots = Vec::from_iter((512..1024).map(|slot| (slot, 2)));
+    let replica = add_other_copy(&mut scene, |scene| {
+        scene.dashboard.confirm(&json!({"order": "migrate", "slots": slots})).unwrap();
+        scene.finish(&[512, 512]);
+    });
+    let add_rule = |scene: &Scene| {
+        let mut command = integration::proxy::command(scene.dir.path());
+        command.args(["admin", "--dashboard", &scene.dashboard.addr().to_string()]);
+        command.args(["placement", "add", "@join:job:*", "--yes"]).output().expect("run it")
+    };
+    let refusal = String::from_utf8(add_rule(&scene).stderr).unwrap();
+    assert!(refusal.contains("may have keys of group 2"), "{refusal}");
+
+    let addr = scene.servers[replica].addr().to_string();
+    scene.dashboard.confirm(&json!({"order": "synchronize", "addr": addr})).unwrap();
+    scene.dashboard.wait_product("the choice is made", DEADLINE, |product| {
+        product["groups"][1]["servers"][1]["sync"] == "synced"
+    });
+    let output = add_rule(&scene);
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
 fn a_clean_up_waits_while_the_source_has_restarted_without_its_keys() {
     let mut scene = Scene::start(2);
     let replica = scene.add_replica(1);

@@ -119,6 +119,7 @@ pub(crate) async fn change(
     let moves_keys = consent.is_some() && new != *old;
     let groups = if moves_keys { searched_groups(&before) } else { Default::default() };
     let checked = control.check_primaries(groups).await?;
+    checked.check_no_other_copies().await?;
     let check_driver = &|| checked.check_settled().map_err(String::from);
     let change = RuleChange {
         old,

@@ -125,8 +125,8 @@ impl Comparison {
     /// A server that may have keys which the primary lacks. A former replica that is kept also
     /// counts while it is silent or loading, because it will return with those keys.
     ///
-    /// A silent server that was never seen as a replica does not count. It is a dead primary whose
-    /// successor was chosen, or it was down before this dashboard knew the group.
+    /// A dead primary does not count if its successor has superseded it. Nor does a server without
+    /// a run id, which was already down before this dashboard knew the group.
     pub(crate) fn other_copy(&self) -> Option<&str> {
         let may_have_more = |addr: &str, state: &ReplicaState| match state {
             ReplicaState::OnlyCopy => true,
