@@ -155,6 +155,13 @@ pub(crate) async fn await_fsync(server: &mut ServerConn) -> Result<(), ServerErr
     Ok(())
 }
 
+/// Whether a server makes no fsync at the moment, because a child process saves.
+pub(crate) async fn pauses_fsync(server: &mut ServerConn) -> Result<bool, ServerError> {
+    let settings = FsyncSettings::of(server).await?;
+    let info = server.info("persistence").await?;
+    Ok(Activity::of(&info, settings) == Activity::Paused)
+}
+
 /// A warning if keys move one by one to a server that delays its fsync. Requests move such keys,
 /// too, so the source cannot keep them until the next fsync. `None` also if the target is silent.
 pub async fn power_failure_warning(transfer: &KeyTransfer) -> Option<String> {

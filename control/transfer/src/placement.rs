@@ -180,9 +180,10 @@ impl RuleChange<'_> {
             let bytes = mover.check(&found).await?;
             mover.check_sources().await?;
             let awaits_fsync = mover.awaits_fsync(&found).await?;
-            Ok((bytes, found, awaits_fsync))
+            let paused_fsync = mover.risk_of_paused_fsync(&found).await?;
+            Ok((bytes, found, awaits_fsync, paused_fsync))
         };
-        let (bytes, found, awaits_fsync) =
+        let (bytes, found, awaits_fsync, paused_fsync) =
             checked.await.map_err(|error: ServerError| error.with_advice())?;
         plan.keys = found.expected_keys;
         plan.is_estimate = found.is_partial;
@@ -210,6 +211,7 @@ impl RuleChange<'_> {
             .risk
             .into_iter()
             .chain(wait)
+            .chain(paused_fsync)
             .chain(gathering)
             .chain(hidden)
             .reduce(|first, second| format!("{first}; {second}"));

@@ -58,6 +58,29 @@ fn a_change_of_rules_deletes_keys_only_when_their_target_has_them_on_its_disk() 
 }
 
 #[test]
+fn a_change_of_rules_needs_a_confirmation_while_its_target_pauses_its_fsync() {
+    let servers = [server(), server()];
+    let home = tempfile::TempDir::new().unwrap();
+    let proxy = KeywayProxy::options().over(&servers).state_home(home.path()).start();
+    run(&mut proxy.client(), (0..KEYS).map(|number| format!("SET job:{number} old")));
+    for server in &servers {
+        // The snapshot takes a second for each key.
+        let settings = ["no-appendfsync-on-rewrite yes", "rdb-key-save-delay 1000000"];
+        run(&mut server.client(), settings.map(|setting| format!("CONFIG SET {setting}")));
+        run(&mut server.client(), ["BGSAVE"]);
+    }
+    let mut command = std::process::Command::new(integration::proxy::program());
+    command.args(["admin", "--proxy", &proxy.admin_addr().to_string()]);
+    let output = command.args(["placement", "add", "@join:job:*"]).output().unwrap();
+    let refusal = String::from_utf8(output.stderr).unwrap();
+    assert!(refusal.contains("will wait until it has finished"), "{refusal}");
+    // This also ends the child processes.
+    for server in &servers {
+        run(&mut server.client(), ["FLUSHALL"]);
+    }
+}
+
+#[test]
 fn a_move_key_by_key_warns_unless_its_target_syncs_each_write() {
     for (policy, is_warned) in [("everysec", true), ("always", false)] {
         let (source, target) = (server(), server());

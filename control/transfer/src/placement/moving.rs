@@ -26,7 +26,7 @@ use crate::confirm::{ReadReplicas, Replicated, Side, await_replicas};
 use crate::copy::source::{ServerVersion, server_time};
 use crate::copy::values::requests_for;
 use crate::error::key_text;
-use crate::fsync::{FsyncSettings, await_fsync};
+use crate::fsync::{FsyncSettings, await_fsync, pauses_fsync};
 use crate::server::scan::sizes;
 use crate::server::{Questions, ServerConn, ServerError};
 use crate::shared::compare::fingerprints;
@@ -258,6 +258,23 @@ impl<'m, 'c> KeyMover<'m, 'c> {
             }
         }
         Ok(false)
+    }
+
+    /// The risk that requests wait for the disk of a target until its snapshot or rewrite has ended.
+    pub(super) async fn risk_of_paused_fsync(
+        &mut self,
+        found: &Misplaced,
+    ) -> Result<Option<String>, ServerError> {
+        for target in self.targets(found) {
+            if pauses_fsync(&mut target.conn).await? {
+                return Ok(Some(format!(
+                    "{} saves a file and has `no-appendfsync-on-rewrite yes`, so requests for the \
+                     keys of these rules will wait until it has finished, or fail",
+                    target.conn.addr()
+                )));
+            }
+        }
+        Ok(None)
     }
 
     /// The servers that receive some of these keys.
