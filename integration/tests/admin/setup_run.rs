@@ -87,6 +87,15 @@ fn only_a_machine_that_does_not_answer_counts_as_switched_off() {
     }
 }
 
+#[test]
+fn the_script_of_the_machines_does_not_delete_the_directory_of_the_site() {
+    let operator = Operator::new();
+    let mut command = std::process::Command::new("sh");
+    let output = command.arg(operator.0.path().join("site/machine_tasks")).output().unwrap();
+    assert!(String::from_utf8(output.stderr).unwrap().contains("use on_machine"));
+    assert!(operator.read("site/ca.key").contains("PRIVATE KEY"));
+}
+
 mod smoke {
     use super::*;
 
