@@ -312,6 +312,7 @@ class Cache(Tasks):
         self.create("--cache")
         second = f"keyway setup second {' '.join(self.host(number) for number in (1, 2, 3))} --run"
         self.assertIn("belongs to another site", self.attempt(second)[1])
+        self.assertIn("serves another site", self.machines.shell(f"! second/on_machine {self.host(10)} balancer 2>&1"))
         self.reboot()
         self.run_task("keyway setup site --memory 2gb --run")
         self.run_task("keyway setup site --rotate=servers --run")
