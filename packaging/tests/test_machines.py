@@ -315,7 +315,10 @@ class Cache(Tasks):
         self.assertIn("serves another site", self.machines.shell(f"! second/on_machine {self.host(10)} balancer 2>&1"))
         self.reboot()
         self.run_task("keyway setup site --memory 2gb --run")
+        run("cp", "--archive", self.site, self.dir / "outdated")
         self.run_task("keyway setup site --rotate=servers --run")
+        for task in ("install", "leave", "erase"):
+            self.assertIn("another copy of the directory", self.machines.shell(f"! outdated/on_machine {self.host(1)} {task} 2>&1"))
         self.assertEqual(self.wait_healthy(3)["groups"][0]["servers"][0]["memory_max"], 2 << 30)
         self.check_load()
         # The machine is installed anew.

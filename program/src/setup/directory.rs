@@ -17,6 +17,8 @@ use super::site::{FORMAT, Site};
 pub(super) const AUTHORITY_KEY: &str = "ca.key";
 const RECORD: &str = "site.toml";
 const PLAN: &str = "steps.json";
+/// Each revision that the site has had in this directory, on one line. The last one is the current one.
+const REVISIONS: &str = "revisions";
 const PACKAGE: &str = "keyway.deb";
 const PRIVATE_MODE: u32 = 0o700;
 
@@ -114,7 +116,20 @@ impl Directory {
     pub(super) fn save_site(&self, site: &Site) -> Result<()> {
         fs::set_permissions(&self.path, Permissions::from_mode(PRIVATE_MODE))?;
         let head = "# `keyway setup` writes all other files from this one. Do not edit it.";
-        self.replace(RECORD, format!("{head}\n{}", toml::to_string(site)?).as_bytes())
+        self.replace(RECORD, format!("{head}\n{}", toml::to_string(site)?).as_bytes())?;
+        self.add_revision(&site.revision()?)
+    }
+
+    /// A machine keeps the revision that it has installed, and refuses a directory whose list lacks it. So an
+    /// outdated copy of the directory cannot bring back a password that has been changed.
+    fn add_revision(&self, revision: &str) -> Result<()> {
+        let mut lines = self.read(REVISIONS)?.unwrap_or_default();
+        let line = format!("{revision}\n");
+        if lines.ends_with(line.as_bytes()) {
+            return Ok(());
+        }
+        lines.extend(line.as_bytes());
+        self.replace(REVISIONS, &lines)
     }
 
     pub(super) fn replace(&self, name: &str, content: &[u8]) -> Result<()> {

@@ -6,7 +6,6 @@ use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
 use super::Host;
-use super::directory::checksum;
 use super::files::quoted;
 use super::site::Site;
 
@@ -21,7 +20,7 @@ pub(super) const ENVIRONMENT: &str = ". {dir}/admin.env";
 pub(super) struct Plan {
     /// Identifies the arguments of the task, so that its repetition is recognized.
     pub(super) request: String,
-    /// Identifies the state of the site to which the steps lead.
+    /// The revision of the site to which the steps lead.
     site: String,
     /// The steps give all machines the current stage of a change of secrets.
     pub(super) is_rotation: bool,
@@ -95,16 +94,9 @@ impl DirWord {
     }
 }
 
-fn digest_of(site: &Site) -> Result<String> {
-    let mut site = site.clone();
-    // The checksums change while the files are written, which is after the plan is made.
-    site.checksums.clear();
-    Ok(checksum(toml::to_string(&site)?.as_bytes()))
-}
-
 impl Plan {
     pub(super) fn new(request: String, site: &Site, steps: Vec<Step>) -> Result<Self> {
-        let site = digest_of(site)?;
+        let site = site.revision()?;
         Ok(Self {
             request,
             site,
@@ -118,7 +110,7 @@ impl Plan {
     }
 
     pub(super) fn is_for(&self, site: &Site) -> Result<bool> {
-        Ok(self.site == digest_of(site)?)
+        Ok(self.site == site.revision()?)
     }
 
     /// The index of the first step that is not finished.

@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use config::BackendUrl;
 use serde::{Deserialize, Serialize};
 
+use super::directory::checksum;
 use super::rotation::Rotation;
 use super::{Host, restic};
 use crate::cli::SiteTask;
@@ -292,6 +293,14 @@ impl Site {
     fn place_of(&self, host: &Host) -> Result<usize> {
         let place = self.hosts().position(|known| known == host);
         place.with_context(|| format!("the site has no machine {host}"))
+    }
+
+    /// Identifies this state of the machines, options and secrets.
+    pub(super) fn revision(&self) -> Result<String> {
+        let mut site = self.clone();
+        // The checksums change while the files of one revision are written.
+        site.checksums.clear();
+        Ok(checksum(toml::to_string(&site)?.as_bytes()))
     }
 
     /// Whether the site was created with the settings that let applications outlast a failover.

@@ -68,7 +68,7 @@ impl Scene {
         self.run(line).unwrap();
         let changed =
             self.files().into_iter().filter(|(name, text)| before.get(name) != Some(text));
-        let records = ["site.toml", "steps.json", "steps.txt"];
+        let records = ["site.toml", "revisions", "steps.json", "steps.txt"];
         changed.map(|(name, _)| name).filter(|name| !records.contains(&name.as_str())).collect()
     }
 }

@@ -180,7 +180,7 @@ fn a_task_that_has_changed_no_machine_can_be_taken_back() {
     assert!(scene.run("--undo").unwrap_err().contains("delete the directory"));
     let files = || {
         let mut files = scene.files();
-        files.retain(|name, _| !name.starts_with("steps"));
+        files.retain(|name, _| !name.starts_with("steps") && name != "revisions");
         files
     };
     let before = files();
@@ -189,4 +189,17 @@ fn a_task_that_has_changed_no_machine_can_be_taken_back() {
         scene.run("--undo").unwrap();
         assert!(files() == before, "{line}");
     }
+}
+
+#[test]
+fn the_directory_lists_each_revision_that_a_machine_may_have() {
+    let scene = Scene::new("a b c");
+    let first = scene.read("revisions");
+    scene.run("").unwrap();
+    assert_eq!((scene.read("revisions"), first.lines().count()), (first.clone(), 1));
+    scene.run("--renew").unwrap();
+    let renewed = scene.read("revisions");
+    assert!(renewed.starts_with(&first) && renewed.lines().count() == 2, "{renewed}");
+    scene.run("--undo").unwrap();
+    assert_eq!(scene.read("revisions"), renewed + &first);
 }
