@@ -1,4 +1,5 @@
 mod etcd_members;
+mod server_programs;
 mod tasks;
 
 use std::collections::BTreeMap;
