@@ -42,6 +42,13 @@ impl Scene {
         std::fs::read_to_string(self.path(name)).unwrap()
     }
 
+    fn starts_backups(&self, host: &str) -> bool {
+        let install = self.read(&format!("{host}/install"));
+        install
+            .lines()
+            .any(|line| line.starts_with("units=") && line.contains("keyway-backup.timer"))
+    }
+
     fn files(&self) -> BTreeMap<String, String> {
         fn walk(path: &Path) -> Vec<PathBuf> {
             assert_eq!(
@@ -98,7 +105,7 @@ fn the_files_are_private_and_valid_and_no_machine_gets_the_key_of_the_authority(
             }
         }
         let is_cache = options.contains("cache");
-        assert_eq!(files["::1/install"].contains("keyway-backup.timer"), !is_cache);
+        assert_eq!(scene.starts_backups("::1"), !is_cache);
         assert_eq!(files["::1/etc/keyway/server.conf"].contains("allkeys-lru"), is_cache);
     }
     assert_ne!(Scene::new(THREE).read("client.url"), Scene::new(THREE).read("client.url"));

@@ -37,7 +37,7 @@ fn a_removed_member_of_etcd_has_a_successor_before_its_keys_move() {
         ]
     );
     assert!(scene.read("d/etc/keyway/etcd.yml").contains("state: existing"));
-    assert!(scene.read("c/install").contains("keyway-backup.timer"));
+    assert!(scene.starts_backups("c"));
     for (name, text) in scene.files().iter().filter(|(name, _)| !name.starts_with("steps")) {
         assert!(
             !name.starts_with("b/") && !text.contains("/b:") && !text.contains(" b:"),
