@@ -36,7 +36,7 @@ def bracketed(host):
 
 
 class SiteCase(Case):
-    """Machines 1 to 5, the test itself as 9, and a load balancer as 10."""
+    """Machines 1 to 5, the test itself as 9, and load balancers as 10 and 11."""
 
     # The kinds that the containers cause.
     allowed_warnings = ()
@@ -47,7 +47,7 @@ class SiteCase(Case):
 
     def setUp(self):
         super().setUp()
-        self.machines = Machines(self, {self.host(number): number for number in (1, 2, 3, 4, 5, 10)})
+        self.machines = Machines(self, {self.host(number): number for number in (1, 2, 3, 4, 5, 10, 11)})
         self.machines.use_package(dist("*.deb"))
         self.random = random.Random(f"{os.environ.get('KEYWAY_CHAOS_SEED', '1')} {self.id()}")
         self.site = self.dir / "site"

@@ -127,6 +127,11 @@ class Tasks(SiteCase):
         debian.offer_updates(self.machines.dir / self.host(4))
         self.upkeep("Add a machine")
 
+    def add_balancer(self):
+        self.boot(11)
+        self.upkeep("Add a load balancer")
+        wait_until("both balancers serve", lambda: self.connect(10).ping() and self.connect(11).ping())
+
     def replace(self):
         self.boot(5)
         debian.offer_updates(self.machines.dir / self.host(5))
@@ -181,7 +186,7 @@ class Addresses(Tasks):
         old.connection_pool.disconnect()
         self.check_machines(1, 2, 3)
 
-        self.run_all(3, self.renew, self.edit, self.back_up, self.refuse, self.reboot, self.reboot_plainly, self.lose_power)
+        self.run_all(3, self.renew, self.add_balancer, self.edit, self.back_up, self.refuse, self.reboot, self.reboot_plainly, self.lose_power)
         self.run_all(3, self.restart, self.upgrade, self.rotate, self.add)
         self.lose(3)
         self.run_all(4, self.replace, self.remove)

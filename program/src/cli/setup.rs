@@ -28,7 +28,8 @@ pub(crate) struct SetupArgs {
     /// keeps a copy for new machines
     #[arg(long, value_name = "FILE")]
     pub(crate) package: Option<PathBuf>,
-    /// Also replace files that you have edited; they are kept as FILE.edited
+    /// Also replace files that you have edited; they are kept as FILE.edited. Also drop the load balancers
+    /// that --balancer omits
     #[arg(long)]
     pub(crate) yes: bool,
     #[command(flatten)]
@@ -65,8 +66,8 @@ pub(crate) struct SiteTask {
     /// The program of the servers [default: redis]
     #[arg(long, value_name = "NAME", ignore_case = true)]
     pub(crate) server: Option<Program>,
-    /// The address or name to which applications connect; can be repeated [default: 127.0.0.1, for an
-    /// HAProxy on each machine of the application]
+    /// The address or name to which applications connect. Repeat this for each one, also for those that
+    /// the site has already [default: 127.0.0.1, for an HAProxy on each machine of the application]
     #[arg(long, value_name = "HOST")]
     pub(crate) balancer: Vec<Host>,
     /// The password that the applications have today, for a new site; prefer the variable. With --rotate, the flag gives their next one. Empty: they have none [default: a random one]

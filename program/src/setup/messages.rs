@@ -1,5 +1,6 @@
 //! The texts that precede and follow the steps of a task. They name the directory by [`DIR`]. Pure.
 
+use super::Host;
 use super::plan::{DIR, Plan};
 use super::site::Site;
 use super::update::Update;
@@ -24,7 +25,17 @@ pub(super) fn of_update(update: &Update) -> String {
              --yes replaces it.\n"
         ));
     }
+    for balancer in &update.dropped_balancers {
+        lines.push(format!("# Warning: {}.\n", dropped_balancer(balancer)));
+    }
     lines.concat()
+}
+
+pub(super) fn dropped_balancer(balancer: &Host) -> String {
+    format!(
+        "the new certificates lock out applications that connect to {balancer}. To keep that \
+         address, add --balancer {balancer}"
+    )
 }
 
 fn unfinished_rotation() -> String {

@@ -33,7 +33,7 @@ pub(crate) fn run(args: &SetupArgs) -> Result<String> {
             .as_ref()
             .map_or_else(|| args.task.clone(), |site| without_known_values(site, &args.task)),
         options: &args.execution,
-        replaces_edits: args.yes,
+        yes: args.yes,
         package,
         directory,
         dir: DirWord::of(&args.dir),
@@ -62,7 +62,8 @@ fn without_known_values(site: &Site, task: &SiteTask) -> SiteTask {
 struct Invocation<'a> {
     task: SiteTask,
     options: &'a Execution,
-    replaces_edits: bool,
+    /// The operator accepts the loss of edits, and of addresses for the applications.
+    yes: bool,
     package: Option<Package>,
     directory: Directory,
     dir: DirWord,
@@ -275,6 +276,10 @@ impl Invocation<'_> {
     fn start(&self, update: Update, plan: Plan) -> Result<String> {
         let text = self.text_of(&update, &plan);
         if self.options.run {
+            if let Some(balancer) = update.dropped_balancers.first() {
+                let harm = messages::dropped_balancer(balancer);
+                ensure!(self.yes, "nothing was changed, because {harm}. To drop it, add --yes");
+            }
             self.runner().confirm(&text)?;
             let site = self.store(update, &plan)?;
             return self.execute(site, plan);
@@ -326,7 +331,7 @@ impl Invocation<'_> {
     }
 
     fn prepare(&self, before: Option<&Site>, site: Site, renews: bool) -> Result<Update> {
-        Update::prepare(&self.directory, before, site, renews, self.replaces_edits)
+        Update::prepare(&self.directory, before, site, renews, self.yes)
     }
 
     fn runner(&self) -> Runner<'_> {

@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use super::directory::{AUTHORITY_KEY, Directory, checksum};
 use super::files::{self, Files};
 use super::site::Site;
-use super::{certificates, edits};
+use super::{Host, certificates, edits};
 
 /// What has to be written.
 pub(super) struct Update {
@@ -22,6 +22,8 @@ pub(super) struct Update {
     backups: Vec<(String, Vec<u8>)>,
     /// Edited files for which only this version of Keyway has something new. They stay.
     pub(super) outdated: Vec<String>,
+    /// The load balancers that the certificates no longer name. Applications that connect to one are locked out.
+    pub(super) dropped_balancers: Vec<Host>,
     /// The unedited files of machines that have left.
     obsolete: Vec<String>,
 }
@@ -94,7 +96,9 @@ impl Update {
                 obsolete.push(name.clone());
             }
         }
-        Ok(Self { site, generated, changed, backups, outdated, obsolete })
+        let dropped_balancers =
+            before.map(|before| dropped_balancers(before, &site)).unwrap_or_default();
+        Ok(Self { site, generated, changed, backups, outdated, dropped_balancers, obsolete })
     }
 
     /// The number of files that change.
@@ -136,6 +140,13 @@ impl Update {
         directory.save_site(&site)?;
         Ok(site)
     }
+}
+
+fn dropped_balancers(before: &Site, site: &Site) -> Vec<Host> {
+    if site.has_plain_clients {
+        return Vec::new();
+    }
+    before.balancers.iter().filter(|host| !site.balancers.contains(host)).cloned().collect()
 }
 
 fn classify_file(directory: &Directory, site: &Site, name: &str, generated: &str) -> Result<Found> {

@@ -203,3 +203,16 @@ fn the_directory_lists_each_revision_that_a_machine_may_have() {
     scene.run("--undo").unwrap();
     assert_eq!(scene.read("revisions"), renewed + &first);
 }
+
+#[test]
+fn a_load_balancer_only_leaves_the_certificates_with_a_warning() {
+    let scene = Scene::new("a b c --balancer one");
+    let warning = "lock out applications that connect to one";
+    assert!(!scene.run("--balancer one --balancer two").unwrap().contains(warning));
+    let refusal = scene.run("--balancer two --done --run").unwrap_err();
+    assert!(refusal.contains(warning) && refusal.contains("add --yes"), "{refusal}");
+    assert!(scene.run("--balancer two").unwrap().contains(warning));
+
+    let plain = Scene::new("a b c --balancer one --no-client-tls");
+    assert!(!plain.run("--balancer two").unwrap().contains(warning));
+}
