@@ -88,6 +88,30 @@ fn only_a_machine_that_does_not_answer_counts_as_switched_off() {
 }
 
 #[test]
+fn an_upgrade_does_not_continue_with_another_package() {
+    let operator = Operator::new();
+    for name in ["first.deb", "second.deb"] {
+        operator.write(name, &format!("!<arch>\ndebian-binary {name}"));
+    }
+    let options = "--run --no-health-checks --no-confirm";
+    operator.write("down", "127.83.0.2");
+    operator.check_failure(
+        &format!("--package first.deb --done {options}"),
+        "",
+        "step 2 has failed",
+    );
+    operator.check_failure(&format!("--package second.deb {options}"), "", "add --supersede");
+
+    operator.write("tasks", "");
+    operator.check_failure(
+        &format!("--package second.deb --supersede {options}"),
+        "",
+        "has failed",
+    );
+    assert_eq!(operator.read("tasks"), "127.83.0.1 package\n127.83.0.2 package\n");
+}
+
+#[test]
 fn the_script_of_the_machines_does_not_delete_the_directory_of_the_site() {
     let operator = Operator::new();
     let mut command = std::process::Command::new("sh");

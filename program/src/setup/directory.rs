@@ -109,6 +109,11 @@ impl Directory {
         self.replace(PLAN, &serde_json::to_vec_pretty(plan)?)
     }
 
+    /// Whether the directory has a package with other content.
+    pub(super) fn has_other_package(&self, package: &Package) -> Result<bool> {
+        Ok(self.read(PACKAGE)?.is_some_and(|stored| stored != package.0))
+    }
+
     pub(super) fn save_package(&self, package: &Package) -> Result<()> {
         self.replace(PACKAGE, &package.0)
     }

@@ -94,6 +94,10 @@ impl DirWord {
     }
 }
 
+pub(super) fn installs_package(command: &str) -> bool {
+    command.ends_with(" package")
+}
+
 impl Plan {
     pub(super) fn new(request: String, site: &Site, steps: Vec<Step>) -> Result<Self> {
         let site = site.revision()?;
@@ -120,6 +124,19 @@ impl Plan {
 
     pub(super) fn is_finished(&self) -> bool {
         self.current() >= self.steps.len()
+    }
+
+    /// Whether `--run` has given a machine the package of Keyway.
+    pub(super) fn has_installed_package(&self) -> bool {
+        let next = self.next.unwrap_or_default();
+        let of_finished_steps = self.steps.iter().take(next.step).flat_map(|step| &step.commands);
+        let of_current_step = self
+            .steps
+            .get(next.step)
+            .into_iter()
+            .flat_map(|step| &step.commands)
+            .take(next.command);
+        of_finished_steps.chain(of_current_step).any(|command| installs_package(command))
     }
 
     pub(super) fn open_duties(&self) -> Vec<Duty> {

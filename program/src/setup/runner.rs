@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 
 use super::directory::Directory;
-use super::plan::{DIR, DirWord, ENVIRONMENT, Plan, Position, Step};
+use super::plan::{DIR, DirWord, ENVIRONMENT, Plan, Position, Step, installs_package};
 use crate::cli::Execution;
 use crate::process::output;
 
@@ -110,7 +110,7 @@ impl Runner<'_> {
         plan.is_running = true;
         // Any command may change a machine, so the task can no longer be undone. Installing the
         // package is the exception: it is the same for each state of the site.
-        if !command.ends_with(" package") {
+        if !installs_package(command) {
             plan.undo = None;
         }
         self.directory.save_plan(plan)?;

@@ -98,7 +98,7 @@ impl Invocation<'_> {
         }
         let Some(last) = last else { return self.change(site, None) };
         let is_same = (!self.names_task() || last.request == self.request(site))
-            && (self.package.is_none() || last.uses_package);
+            && self.package_fits(&last)?;
         // A repeated command still has the `--supersede` or `--done` with which it has begun this
         // task. They were meant for the task before, and must not end this one.
         let is_repetition = options.run && is_same && last.next.is_some();
@@ -117,6 +117,16 @@ impl Invocation<'_> {
         } else {
             bail!(self.dir.fill(&messages::unfinished(&last)))
         }
+    }
+
+    /// Whether an unfinished task may continue with the package of this invocation. It may not change its
+    /// package half way, because the machines would end with different versions.
+    fn package_fits(&self, last: &Plan) -> Result<bool> {
+        let Some(package) = &self.package else { return Ok(true) };
+        if last.has_installed_package() && self.directory.has_other_package(package)? {
+            return Ok(false);
+        }
+        Ok(last.uses_package)
     }
 
     fn accept_done(&self, site: &Site, mut last: Plan) -> Result<String> {
