@@ -29,6 +29,15 @@ pub(super) struct Runner<'r> {
     pub(super) options: &'r Execution,
 }
 
+/// The last sentence of an error, while the task has changed no machine.
+fn way_back(plan: &Plan) -> String {
+    if plan.undo.is_some() {
+        format!(". To take the task back, run `keyway setup {DIR} --undo`")
+    } else {
+        String::new()
+    }
+}
+
 impl Runner<'_> {
     /// Shows the steps, and fails unless the operator wants them.
     pub(super) fn confirm(&self, steps: &str) -> Result<()> {
@@ -77,24 +86,21 @@ impl Runner<'_> {
             && let Some(check) = &step.check
             && !self.succeeds(check)?
         {
-            bail!(
+            bail!(self.dir.fill(&format!(
                 "step {} has not begun, because the site is not healthy. Correct that, and repeat \
-                 the command. To go on anyway, add --no-health-checks",
-                start.step + 1
-            );
+                 the command. To go on anyway, add --no-health-checks{}",
+                start.step + 1,
+                way_back(plan)
+            )));
         }
         for (index, command) in step.commands.iter().enumerate().skip(start.command) {
             if !self.execute_command(plan, command)? {
-                let undo = if plan.undo.is_some() {
-                    format!(". If the task was a mistake, run `keyway setup {DIR} --undo`")
-                } else {
-                    String::new()
-                };
                 bail!(self.dir.fill(&format!(
                     "step {} has failed. Correct the cause, and repeat the command, or run \
                      `keyway setup {DIR} --run`. If you have done the work of `{command}` \
-                     yourself, add --skip{undo}",
-                    start.step + 1
+                     yourself, add --skip{}",
+                    start.step + 1,
+                    way_back(plan)
                 )));
             }
             self.move_to(plan, Position { command: index + 1, ..start })?;

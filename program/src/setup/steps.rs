@@ -152,6 +152,13 @@ impl<'s> Steps<'s> {
             site.has_member(host) && is_due
         };
 
+        // The keys move last, when the machine has already lost its proxy and its member of etcd.
+        // The servers of a cache evict keys instead of refusing them.
+        if task.remove.is_some() && !site.is_cache {
+            let check = self.check(None) + " --spare-group";
+            self.add("Check that the other machines have room for the keys", []).check =
+                Some(check);
+        }
         // This comes before any machine leaves, because it fails if a new machine is not ready.
         for host in site.hosts() {
             if is_new(host) || duties.contains(&Duty::InstallKeyway(host.clone())) {

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use admin_api::problems::ProblemKind;
-use admin_api::product::{GroupReport, ProblemReport, ProductReport, ProxyReport};
+use admin_api::product::{GroupReport, ProblemReport, ProductReport, ProxyReport, ServerReport};
 use anyhow::{Result, bail};
 use tokio::time::{Instant, sleep};
 
@@ -100,6 +100,9 @@ impl Check<'_> {
         if !report.moving_slots().is_empty() {
             obstacles.push("slots are moving".to_owned());
         }
+        if self.args.spare_group {
+            obstacles.extend(self.lack_of_room());
+        }
         obstacles
     }
 
@@ -124,6 +127,27 @@ impl Check<'_> {
         obstacles
     }
 
+    /// Names a remaining server that is too small for its share of the keys, if there is one group fewer.
+    fn lack_of_room(&self) -> Option<String> {
+        let groups =
+            Vec::from_iter(self.report.groups.iter().filter(|group| !group.slots.is_empty()));
+        let primaries = groups.iter().filter_map(|group| group.servers.first());
+        let total: u64 = primaries.map(|primary| primary.memory).sum();
+        let remaining_groups = (groups.len() as u64).saturating_sub(1).max(1);
+        let share = total / remaining_groups;
+        let is_too_small = |server: &&ServerReport| {
+            server.memory_max != 0 && server.memory_max < share && !self.is_excepted(&server.addr)
+        };
+        let server = groups.iter().flat_map(|group| &group.servers).find(is_too_small)?;
+        Some(format!(
+            "each of {remaining_groups} groups would need {} MB, but {} only has {} MB: first give \
+             the servers more memory",
+            share >> 20,
+            server.addr,
+            server.memory_max >> 20
+        ))
+    }
+
     fn obstacle_of_proxy(&self, proxy: &ProxyReport) -> Option<String> {
         let serves = proxy.error.is_none() && proxy.is_online && proxy.missing_lease.is_none();
         (!serves && !self.is_excepted(&proxy.admin_addr))
@@ -142,8 +166,6 @@ impl Check<'_> {
 
 #[cfg(test)]
 mod tests {
-    use admin_api::product::ServerReport;
-
     use super::*;
 
     /// Two machines, `a` and `::2`, with one group.
@@ -169,7 +191,8 @@ mod tests {
 
     fn obstacles(report: &ProductReport, except: &[&str]) -> usize {
         let except = except.iter().map(|host| host.parse().unwrap()).collect();
-        let args = HealthArgs { except, with: vec!["a".parse().unwrap()], wait: 0 };
+        let args =
+            HealthArgs { except, with: vec!["a".parse().unwrap()], spare_group: false, wait: 0 };
         Check { report, args: &args }.obstacles().len()
     }
 
@@ -200,6 +223,21 @@ mod tests {
         report.groups[0].servers.pop();
         assert_eq!(groups_without_replica(&report), [0]);
         assert_eq!(obstacles(&report, &[]), 0);
+    }
+
+    #[test]
+    fn a_group_is_only_spare_if_the_others_have_room_for_its_keys() {
+        let mut report = healthy();
+        report.groups[0].slots = admin_api::SlotSet::of(vec![routing::slot_of(b"key")]);
+        report.groups[0].servers[0].memory = 60 << 20;
+        report.groups = vec![report.groups[0].clone(); 4];
+        let args = HealthArgs { except: Vec::new(), with: Vec::new(), spare_group: true, wait: 0 };
+        let mut obstacles_with = |megabytes: u64| {
+            report.groups[2].servers[1].memory_max = megabytes << 20;
+            Check { report: &report, args: &args }.obstacles().concat()
+        };
+        assert_eq!(obstacles_with(0) + &obstacles_with(80), "");
+        assert!(obstacles_with(79).starts_with("each of 3 groups would need 80 MB"));
     }
 
     #[test]
