@@ -143,10 +143,11 @@ fn check_application(seed: u64) {
             }
         }
     }
-    // A script whose keys share no namespace needs its whole database in one slot.
-    let is_joined = printed(&[proxy], "placement list").contains("@join:*@0");
+    // A script whose keys share no namespace needs its whole database in one slot, unless the rule spreads `cache:`.
+    let rules = printed(&[proxy], "placement list");
+    let is_joined = rules.contains("@join:*@0") && !rules.contains("!cache:");
     let is_spread = servers.iter().all(|server| keys(server) > 0);
-    assert_eq!(is_spread, !is_joined, "seed {seed}: {text}");
+    assert_eq!(is_spread, !is_joined, "seed {seed}: {rules}{text}");
 }
 
 fn check_applications(first: u64, count: u64) {
