@@ -15,6 +15,14 @@ fn server() -> RedisServer {
     options.option("appendfsync", "everysec").recording_syncs().start()
 }
 
+fn restart_after_power_failure(server: &mut RedisServer) {
+    server.lose_power();
+    server.restart();
+    wait_until("the server has loaded its file", DEADLINE, || {
+        (server.info("persistence", "loading").as_deref() == Some("0")).then_some(()).ok_or(())
+    });
+}
+
 #[test]
 fn the_disk_of_the_target_has_the_keys_when_their_slots_switch() {
     let (source, mut target) = (server(), server());
@@ -29,8 +37,7 @@ fn the_disk_of_the_target_has_the_keys_when_their_slots_switch() {
         (slots[0]["backend_addr"] == target.addr().to_string()).then_some(()).ok_or(())
     });
     integration::log::note_fault();
-    target.lose_power();
-    target.restart();
+    restart_after_power_failure(&mut target);
     check_keys(&mut target.client(), KEYS, BYTES);
 }
 
@@ -52,8 +59,7 @@ fn a_change_of_rules_deletes_keys_only_when_their_target_has_them_on_its_disk() 
     let output = command.args(["placement", "add", "@join:job:*", "--yes"]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     let target = servers.iter_mut().find(|server| keys(server) > 0).unwrap();
-    target.lose_power();
-    target.restart();
+    restart_after_power_failure(target);
     assert_eq!(keys(target), KEYS as u64);
 }
 
