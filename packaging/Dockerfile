@@ -2,7 +2,7 @@
 #   docker build --file packaging/Dockerfile --tag keyway:0.5.0 .
 # packaging/build makes the same image from the last stage, and creates `root` itself.
 
-FROM docker.io/library/rust:1.95-bookworm AS build
+FROM docker.io/library/rust:1.100-bookworm AS build
 WORKDIR /src
 RUN apt-get update && apt-get install --yes --no-install-recommends jq
 COPY . .

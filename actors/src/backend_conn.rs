@@ -64,7 +64,7 @@ use actix::prelude::*;
 use command::{Protocol, ReplyShape};
 use net::{Backoff, Socket};
 use slog::warn;
-use smallvec::smallvec;
+use smallvec::SmallVec;
 use tokio::time::Instant;
 
 pub use crate::message::conn_mode::ConnMode;
@@ -496,6 +496,10 @@ impl BackendConnActor {
         if let Some(conversion) = &mut self.conversion {
             conversion.push(&ReplyShape::Same);
         }
-        self.in_flight.push(Run::new(None, smallvec![ForwardRequest::own(len)], now_ms * 1000));
+        self.in_flight.push(Run::new(
+            None,
+            SmallVec::from([ForwardRequest::own(len)]),
+            now_ms * 1000,
+        ));
     }
 }

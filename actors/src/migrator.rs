@@ -49,7 +49,7 @@ use actix::prelude::*;
 use bytes::{Bytes, BytesMut};
 
 use routing::{BackendAddr, SlotId};
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use crate::backend_conn::{Before, ConnMode, ForwardBatch, ForwardRequest};
 use crate::message::client_error::RequestFailure;
@@ -319,7 +319,7 @@ impl MigratorActor {
             reply_to,
             data,
             parts: Bytes::new(),
-            requests: smallvec![request],
+            requests: SmallVec::from([request]),
             before,
         };
         self.forward(&migration, Side::Target, mode, batch);

@@ -335,7 +335,7 @@ async fn send_own_keys(
 async fn send_commands(
     sources: &mut [Source<'_>],
     writer: &mut WriteHalf<DuplexStream>,
-) -> Result<std::convert::Infallible, End> {
+) -> Result<!, End> {
     let mut merge = Merge::new(sources.len());
     let mut out = BytesMut::new();
     let mut flushed_since = None;

@@ -389,7 +389,7 @@ impl RouterActor {
             let Some(pending) = self.pending.get_mut(backend.0) else { continue };
             // The list keeps its memory for the next batch.
             let mut requests = self.worker.io.spares.forwarded.take_for_batch(pending.len());
-            requests.extend_from_slice(pending);
+            requests.extend_from_slice_copy(pending);
             pending.clear();
             let mode = batch.mode;
             // The last recipient takes the bytes and the address, which saves cloning them.

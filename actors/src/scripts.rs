@@ -110,7 +110,8 @@ impl ScriptDigest {
         if text.len() != 2 * digest.len() {
             return None;
         }
-        for (byte, pair) in digest.iter_mut().zip(text.chunks_exact(2)) {
+        let (pairs, _) = text.as_chunks::<2>();
+        for (byte, pair) in digest.iter_mut().zip(pairs) {
             for letter in pair {
                 let digit = char::from(*letter).to_digit(16)?;
                 *byte = *byte << 4 | u8::try_from(digit).ok()?;

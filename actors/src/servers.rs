@@ -40,7 +40,7 @@ use command::{Access, Command};
 use net::ClientError;
 use routing::placement::Placement;
 use routing::{BackendAddr, SlotId};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use tokio::time::{Instant, sleep};
 
 use crate::backend_conn::{ASKING, ConnMode, DISCARDED};
@@ -138,7 +138,7 @@ impl Servers {
         requests: impl Iterator<Item = (SlotId, &'r [u8])>,
     ) -> Vec<Bytes> {
         let mut data = Vec::new();
-        let requests: SmallVec<_> = (0_u32..)
+        let requests: SmallVec<_, 1> = (0_u32..)
             .zip(requests)
             .map(|(number, (slot, request))| {
                 let start = u32::try_from(data.len()).unwrap_or(u32::MAX);
@@ -188,7 +188,7 @@ impl Servers {
             reply_to,
             mode,
             data: request,
-            requests: smallvec![RouteRequest {
+            requests: SmallVec::from([RouteRequest {
                 ticket: Ticket::from_number(0),
                 start: 0,
                 len: request_len,
@@ -199,7 +199,7 @@ impl Servers {
                 more_replies: 0,
                 reply: ExpectedReply::FIRST,
                 fan_out: None,
-            }],
+            }]),
         });
         answers.await.pop().unwrap_or_default()
     }

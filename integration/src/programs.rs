@@ -1,14 +1,19 @@
 //! The commands for programs in Python and JavaScript, whose libraries `integration/clients/install` installs.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+
+/// The folder `target/<profile>` of the running test. Cargo puts tests into `build` within that folder.
+pub(crate) fn profile_folder() -> PathBuf {
+    let test = std::env::current_exe().expect("find the test");
+    let build = test.ancestors().find(|folder| folder.ends_with("build"));
+    build.and_then(Path::parent).expect("Cargo has built the test").to_owned()
+}
 
 /// The folder in which the libraries for a folder of programs are installed.
 fn libraries(programs: &str) -> PathBuf {
-    // target/<profile>/deps/<test> -> target/client-programs
-    let test = std::env::current_exe().expect("find the test");
     let name = if programs == "clients" { "client-programs" } else { programs };
-    let folder = test.ancestors().nth(3).expect("the target folder").join(name);
+    let folder = profile_folder().with_file_name(name);
     assert!(folder.exists(), "run integration/clients/install, which creates {}", folder.display());
     folder
 }

@@ -452,12 +452,7 @@ pub fn program() -> PathBuf {
     if let Some(program) = std::env::var_os("KEYWAY_BIN") {
         return program.into();
     }
-    // target/<profile>/deps/<test> -> target/<profile>/keyway
-    let test = std::env::current_exe().unwrap_or_else(|error| panic!("find the test: {error}"));
-    test.ancestors()
-        .nth(2)
-        .map(|profile| profile.join("keyway"))
-        .unwrap_or_else(|| panic!("no folder above {}", test.display()))
+    crate::programs::profile_folder().join("keyway")
 }
 
 /// Returns a command that runs the program in this directory, which also gets its default `state_dir`.

@@ -37,7 +37,6 @@ const REPLACED: &[(&str, &str)] = &[
 ];
 
 /// Runs the command of the arguments of the process. `version` is the text of `--version`.
-#[must_use]
 pub fn main(version: &'static str) -> ExitCode {
     let given: Vec<OsString> = std::env::args_os().collect();
     let result = match given.split_first() {

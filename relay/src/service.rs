@@ -5,7 +5,6 @@
 //! ```
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -119,7 +118,7 @@ impl Running {
         &mut self,
         service: &Arc<Service>,
         listener: &TcpListener,
-    ) -> io::Result<Infallible> {
+    ) -> io::Result<!> {
         let listener = tokio::net::TcpListener::from_std(listener.try_clone()?)?;
         let mut acceptor = Acceptor::new(listener, self.shared.limits.client_keepalive)?;
         loop {

@@ -159,7 +159,7 @@ impl BackendConnActor {
             return;
         };
         let stamps = self.stamps_of(&run);
-        let mut requests = SmallVec::from_slice(run.unanswered());
+        let mut requests = SmallVec::from(run.unanswered());
         // Only the reads of a replica are sent elsewhere. The requests of a primary fail, also in a
         // cluster, because a lost connection does not say whether another node has the slot now.
         let is_replica = self.status.target.role == BackendRole::Replica;

@@ -36,7 +36,7 @@ pub(super) struct Run<S> {
     /// The recipient of the replies; `None` for requests of the connection itself (keepalive).
     pub(super) reply_to: Option<S>,
     /// The requests, in the order in which they were written.
-    pub(super) requests: SmallVec<[ForwardRequest; 1]>,
+    pub(super) requests: SmallVec<ForwardRequest, 1>,
     /// The number of answered requests.
     answered: usize,
     /// When the batch arrived, in microseconds of the worker's clock.
@@ -57,7 +57,7 @@ pub(super) struct Run<S> {
 impl<S> Run<S> {
     pub(super) fn new(
         reply_to: Option<S>,
-        requests: SmallVec<[ForwardRequest; 1]>,
+        requests: SmallVec<ForwardRequest, 1>,
         entered_us: u64,
     ) -> Self {
         let written_us = entered_us;

@@ -20,7 +20,7 @@
 use std::mem::take;
 
 use bytes::Bytes;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::{BackendConnActor, BackendRole, Before, ForwardBatch, ForwardRequest};
 use crate::message::reply::{Reader, ReplyTo, SentRead};
@@ -57,7 +57,7 @@ struct HotRead {
     clients: Vec<usize>,
     /// The sum of the bytes that the waiting readers expect.
     reply_bytes: usize,
-    sent: SmallVec<[SentRead; SENT_MAX]>,
+    sent: SmallVec<SentRead, SENT_MAX>,
 }
 
 /// The reads that wait or are in flight.
@@ -122,7 +122,7 @@ impl HotRead {
             reply_to,
             data: self.bytes.clone(),
             parts: Bytes::new(),
-            requests: smallvec![request],
+            requests: SmallVec::from([request]),
             before: Before::Nothing,
         })
     }
@@ -279,7 +279,7 @@ pub(super) fn separated(batch: &ForwardBatch) -> impl Iterator<Item = ForwardBat
         reply_to: reader.reply_to.clone(),
         data: batch.data.clone(),
         parts: Bytes::new(),
-        requests: smallvec![reader.request],
+        requests: SmallVec::from([reader.request]),
         before: Before::Nothing,
     })
 }

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use command::{Policy, ReplyShape};
 use routing::{BackendAddr, SlotId};
 use slog::warn;
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::loss::Loss;
 use super::merging::separated;
@@ -225,7 +225,7 @@ pub(super) fn uses_transactions(conn: &mut BackendConnActor) -> bool {
         if let Some(conversion) = &mut conn.conversion {
             conversion.push(&ReplyShape::Same);
         }
-        let mut run = Run::new(None, smallvec![ping], conn.worker.clock.now_us());
+        let mut run = Run::new(None, SmallVec::from([ping]), conn.worker.clock.now_us());
         run.has_transactions = true;
         conn.in_flight.push(run);
     }
@@ -398,7 +398,7 @@ pub(super) fn report_answered(
         reply_to: reply_to.clone(),
         data: Bytes::new(),
         parts: Bytes::new(),
-        requests: smallvec![*request],
+        requests: SmallVec::from([*request]),
         before: Before::Nothing,
     };
     conn.retry(batch, Elsewhere::Answered);

@@ -15,7 +15,7 @@ use routing::SlotId;
 use smallvec::SmallVec;
 
 /// The hashes of the keys of a request.
-pub(super) type KeyHashes = SmallVec<[u64; 1]>;
+pub(super) type KeyHashes = SmallVec<u64, 1>;
 
 /// A client, by `ReplyTo::id`, and a slot.
 pub(super) type ClientSlot = (usize, SlotId);

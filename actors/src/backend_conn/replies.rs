@@ -20,7 +20,7 @@ use std::task::{Context as TaskContext, Poll};
 use bytes::{Bytes, BytesMut};
 use resp::reply::{ReplyFramer, ReplyScan};
 use slog::info;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use tokio_util::io::poll_read_buf;
 
 use super::connect::refuses_reads;
@@ -101,7 +101,7 @@ impl ReplyReader {
 struct Collected {
     start: usize,
     end: usize,
-    replies: SmallVec<[ReplySpan; 1]>,
+    replies: SmallVec<ReplySpan, 1>,
     /// The bytes of the replies if the connection converts them; otherwise they are in the data.
     converted: Vec<u8>,
 }
@@ -364,7 +364,7 @@ impl BackendConnActor {
                 reply_to: reply_to.clone(),
                 data: data.clone(),
                 parts: parts.clone(),
-                requests: smallvec![*request],
+                requests: SmallVec::from([*request]),
                 before: Before::Nothing,
             };
             match elsewhere {
@@ -467,7 +467,7 @@ fn send_replies(
     run: &Run<ReplyTo>,
     reply_to: &ReplyTo,
     data: Bytes,
-    replies: SmallVec<[ReplySpan; 1]>,
+    replies: SmallVec<ReplySpan, 1>,
 ) {
     let latency_us = conn.worker.clock.now_us().saturating_sub(run.entered_us);
     conn.status.latency.record(latency_us, replies.len() as u64);

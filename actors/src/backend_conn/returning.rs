@@ -17,7 +17,7 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::effects::{continues_scan, has_effect};
 use super::merging::separated;
@@ -68,7 +68,7 @@ impl BackendConnActor {
                 continue;
             };
             self.worker.counters.reads_repeated_total.add(1);
-            let requests = smallvec![ForwardRequest { is_repeated: true, ..request }];
+            let requests = SmallVec::from([ForwardRequest { is_repeated: true, ..request }]);
             let before = Before::Nothing;
             self.return_batch(ForwardBatch { reply_to, data, parts, requests, before });
         }
@@ -104,7 +104,7 @@ impl BackendConnActor {
         let Some((reply_to, (data, parts))) = run.reply_to.clone().zip(run.source.take()) else {
             return self.fail_run(run, RequestFailure::BackendDown, false);
         };
-        let requests = SmallVec::from_slice(run.unanswered());
+        let requests = SmallVec::from(run.unanswered());
         self.return_batch(ForwardBatch {
             reply_to,
             data,

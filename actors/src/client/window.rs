@@ -100,7 +100,7 @@ pub(crate) struct ReplyWindow {
     /// The bytes in `Segments` and `Merging` entries.
     segment_bytes: usize,
     /// Requests that have left since the last `take_answered`. Most reads need only one element.
-    answered: SmallVec<[Answered; 1]>,
+    answered: SmallVec<Answered, 1>,
     /// The times of the replies that are being settled.
     stamps: Stamps,
     recorder: SlowRecorder,

@@ -53,7 +53,7 @@ impl<T> SpareLists<T> {
 
     /// An empty list for a batch of this length.
     #[inline]
-    pub(crate) fn take_for_batch(&self, len: usize) -> SmallVec<[T; 1]> {
+    pub(crate) fn take_for_batch(&self, len: usize) -> SmallVec<T, 1> {
         if len <= 1 {
             return SmallVec::new();
         }
@@ -64,7 +64,7 @@ impl<T> SpareLists<T> {
 
     /// Keeps the memory of the list of a batch.
     #[inline]
-    pub(crate) fn put_from_batch(&self, list: SmallVec<[T; 1]>) {
+    pub(crate) fn put_from_batch(&self, list: SmallVec<T, 1>) {
         if list.spilled() {
             self.put(list.into_vec());
         }

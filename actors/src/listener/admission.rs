@@ -285,7 +285,7 @@ impl Admission {
         let index = subscriber
             .filter(|subscriber| subscriber.subscriptions.source.is_some())
             .and_then(|subscriber| subscriber.subscriptions.worker.checked_rem(self.workers.len()))
-            .unwrap_or_else(|| least_loaded(&loads.collect::<SmallVec<[_; 16]>>()));
+            .unwrap_or_else(|| least_loaded(&loads.collect::<SmallVec<_, 16>>()));
         let counters = self.shared.counters.get(index).map(Arc::clone);
         if let (Some(worker), Some(counters)) = (self.workers.get(index), counters) {
             let slot = ClientSlot::take(counters);

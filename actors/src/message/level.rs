@@ -17,7 +17,7 @@ pub(crate) struct Level<T>(Mutex<State<T>>);
 struct State<T> {
     value: T,
     is_final: bool,
-    wakers: SmallVec<[Waker; 1]>,
+    wakers: SmallVec<Waker, 1>,
 }
 
 impl<T: Copy + Ord> Level<T> {

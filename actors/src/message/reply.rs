@@ -122,7 +122,7 @@ pub struct ReplyBatch {
     /// The bytes of the replies and nothing else.
     pub data: Bytes,
     /// The request of each reply, in the order of the bytes.
-    pub replies: SmallVec<[ReplySpan; 1]>,
+    pub replies: SmallVec<ReplySpan, 1>,
     /// When the requests were written and the replies were read.
     pub stamps: Stamps,
 }

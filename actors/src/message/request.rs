@@ -23,7 +23,7 @@ pub struct ForwardBatch {
     /// The bytes of the parts of split requests.
     pub parts: Bytes,
     /// In the order of execution.
-    pub requests: SmallVec<[ForwardRequest; 1]>,
+    pub requests: SmallVec<ForwardRequest, 1>,
     /// What the connection sends first.
     pub(crate) before: Before,
 }

@@ -18,7 +18,7 @@ pub(crate) struct RouteBatch {
     /// The bytes of the requests.
     pub(crate) data: Bytes,
     /// In the order in which the client has sent them.
-    pub(crate) requests: SmallVec<[RouteRequest; 1]>,
+    pub(crate) requests: SmallVec<RouteRequest, 1>,
 }
 
 /// One request of a [`RouteBatch`].

@@ -14,7 +14,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use bytes::Bytes;
 use command::{Converter, Protocol, ReplyShape};
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::queues::EntryId;
 use super::source::SourceCommand;
@@ -79,7 +79,7 @@ impl MigratorActor {
                         piece: Piece::Whole,
                         len: u32::try_from(data.len()).unwrap_or(u32::MAX),
                     };
-                    let replies = smallvec![span];
+                    let replies = SmallVec::from([span]);
                     waiting.reply_to.send(Reply::Batch(ReplyBatch { data, replies, stamps }));
                     self.advance(keys);
                 }

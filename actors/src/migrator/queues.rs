@@ -25,7 +25,7 @@ use smallvec::SmallVec;
 pub(super) type Key = (u16, Bytes);
 
 /// The keys of a request.
-pub(super) type Keys = SmallVec<[Key; 1]>;
+pub(super) type Keys = SmallVec<Key, 1>;
 
 /// Identifies a request. Ids grow with each request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -8,7 +8,7 @@ use config::MigrationMethod;
 use net::migrate::{Deadlines, Migrate, source_user};
 use routing::{BackendAddr, Direction};
 use slog::{info, warn};
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::deadlines::AskedDeadlines;
 use super::durable::Release;
@@ -249,7 +249,7 @@ impl MigratorActor {
             reply_to,
             data,
             parts,
-            requests: smallvec![forward],
+            requests: SmallVec::from([forward]),
             before: Before::Nothing,
         };
         self.forward(migration, side, ConnMode::own(database), batch);

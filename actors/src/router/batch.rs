@@ -48,7 +48,7 @@ impl BatchContext {
     }
 
     /// Makes a batch for one connection from some of the requests.
-    pub(super) fn to_forward(&self, requests: SmallVec<[ForwardRequest; 1]>) -> ForwardBatch {
+    pub(super) fn to_forward(&self, requests: SmallVec<ForwardRequest, 1>) -> ForwardBatch {
         ForwardBatch {
             reply_to: self.reply_to.clone(),
             data: self.data.clone(),
@@ -59,7 +59,7 @@ impl BatchContext {
     }
 
     /// Makes a batch for one connection from the last requests, without cloning the bytes.
-    pub(super) fn into_forward(self, requests: SmallVec<[ForwardRequest; 1]>) -> ForwardBatch {
+    pub(super) fn into_forward(self, requests: SmallVec<ForwardRequest, 1>) -> ForwardBatch {
         let before = self.before();
         let Self { reply_to, data, parts, .. } = self;
         ForwardBatch { reply_to, data, parts, requests, before }

@@ -62,7 +62,7 @@ fn route_batch(router: &mut RouterActor, batch: RouteBatch) {
         && !batch.mode.is_marked
     {
         let backend = router.choose(route, batch.mode, request.access);
-        let requests = SmallVec::from_buf([request.to_forward()]);
+        let requests = SmallVec::from([request.to_forward()]);
         let RouteBatch { reply_to, mode, data, .. } = batch;
         let forward =
             ForwardBatch { reply_to, data, parts: Bytes::new(), requests, before: Before::Nothing };

@@ -259,7 +259,7 @@ fn send_reply(worker: &Worker, reply_to: &ReplyTo, request: &ForwardRequest, dat
     let ticket = request.ticket;
     let part = request.part;
     let len = u32::try_from(data.len()).unwrap_or(u32::MAX);
-    let replies = smallvec::smallvec![ReplySpan { ticket, part, piece: Piece::Whole, len }];
+    let replies = smallvec::SmallVec::from([ReplySpan { ticket, part, piece: Piece::Whole, len }]);
     let stamps = Stamps::unsent(worker.clock.now_us());
     reply_to.send(Reply::Batch(ReplyBatch { data, replies, stamps }));
 }

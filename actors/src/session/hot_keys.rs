@@ -25,7 +25,7 @@ const MEASURED_MAX: usize = 64;
 const WATCH: Policy = Policy::Local(LocalCommand::Transaction(TransactionCommand::Watch));
 
 /// The counted requests without a reply.
-pub(super) type MeasuredRequests = SmallVec<[Measured; 1]>;
+pub(super) type MeasuredRequests = SmallVec<Measured, 1>;
 
 /// A counted request whose reply has not arrived.
 #[derive(Clone, Copy, Debug)]
@@ -159,7 +159,7 @@ pub(super) fn measure(session: &mut SessionActor, replies: &[ReplySpan], stamps:
     let batch_us = u64::from(stamps.read_us.wrapping_sub(stamps.written_us));
     let window = &session.window;
     let mut sampler = session.worker.stats.sampler.borrow_mut();
-    session.measured.retain(|measured| {
+    session.measured.retain_mut(|measured| {
         let mut is_complete = window.is_sent(measured.ticket);
         let start = replies.partition_point(|reply| place(reply.ticket) < place(measured.ticket));
         for reply in replies.iter().skip(start).take_while(|reply| reply.ticket == measured.ticket)
@@ -184,7 +184,7 @@ pub(super) fn measure(session: &mut SessionActor, replies: &[ReplySpan], stamps:
 #[cold]
 pub(super) fn measure_local(session: &mut SessionActor, ticket: Ticket, reply_len: usize) {
     let mut sampler = session.worker.stats.sampler.borrow_mut();
-    session.measured.retain(|measured| {
+    session.measured.retain_mut(|measured| {
         let is_complete = measured.ticket == ticket;
         if is_complete {
             measured.cost.bytes += reply_len as u64;

@@ -9,7 +9,7 @@
 
 use command::{Access, Args, CommandTable, Plan, Planned, Policy};
 use routing::SlotId;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::SessionActor;
 use super::entry::state::ReadsInFlight;
@@ -37,9 +37,9 @@ impl ReadsInFlight {
 /// as sent.
 #[inline(never)]
 pub(super) fn must_wait(session: &mut SessionActor, planned: &Planned<'_>) -> bool {
-    let (slots, access): (SmallVec<[SlotId; 16]>, _) = match &planned.plan {
-        Plan::Forward { slot, access } => (smallvec![*slot], *access),
-        Plan::EvalSha { slot, .. } => (smallvec![*slot], Access::Write),
+    let (slots, access): (SmallVec<SlotId, 16>, _) = match &planned.plan {
+        Plan::Forward { slot, access } => (SmallVec::from([*slot]), *access),
+        Plan::EvalSha { slot, .. } => (SmallVec::from([*slot]), Access::Write),
         Plan::FanOut(keys) => {
             (keys.slots().collect(), planned.command.map_or(Access::Write, |known| known.access()))
         }

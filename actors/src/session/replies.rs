@@ -3,7 +3,7 @@
 //! Replies enter the window, which appends them to the output in the order of the requests.
 
 use bytes::Bytes;
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::entry::{compression, evalsha, holding, units};
 use super::{Phase, SessionActor, closing, failures, hot_keys, replica_link, tracking};
@@ -181,7 +181,7 @@ fn take_piped(session: &mut SessionActor, piped: PipedReply) -> Result<(), Close
         Bytes::from(session.worker.io.pipes.drain(pipe).map_err(|_| CloseReason::BrokenReply)?);
     if sent == 0 {
         prepare_to_wait(session, &mut data);
-        take_batch(session, &ReplyBatch { data, replies: smallvec![span], stamps });
+        take_batch(session, &ReplyBatch { data, replies: SmallVec::from([span]), stamps });
         return Ok(());
     }
     hot_keys::measure(session, &[span], stamps);

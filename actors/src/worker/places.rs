@@ -90,7 +90,7 @@ impl Places {
     pub(crate) fn claim(&self) -> Option<usize> {
         let take_one = |count: &AtomicUsize| {
             count
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1))
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1))
                 .is_ok()
         };
         let with_left = self.offers.iter().position(|offers| take_one(&offers.of_left_clients));

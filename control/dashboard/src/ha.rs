@@ -25,7 +25,6 @@ mod receivers;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -114,7 +113,7 @@ pub async fn read_product_name(dashboard: &OldDashboardClient, log: &Logger) -> 
 }
 
 /// Watches the primaries and replaces dead ones.
-pub async fn replace_dead_primaries(settings: HaSettings, log: Logger) -> Infallible {
+pub async fn replace_dead_primaries(settings: HaSettings, log: Logger) -> ! {
     let servers = Rc::new(Servers::new(
         crate::Logins { general: settings.credentials.clone(), listed: Vec::new() },
         false,
@@ -146,7 +145,7 @@ pub async fn replace_dead_primaries(settings: HaSettings, log: Logger) -> Infall
 
 impl Ha {
     /// Reads groups, servers and proxies, and adds replicas.
-    async fn follow_product(&self) -> Infallible {
+    async fn follow_product(&self) -> ! {
         let mut followers = Followers::default();
         loop {
             if let Some(reported) = self.read().await {
@@ -224,7 +223,7 @@ impl Ha {
         added.is_ok()
     }
 
-    async fn watch(&self) -> Infallible {
+    async fn watch(&self) -> ! {
         loop {
             let primaries: Vec<String> = self.primaries.borrow().values().cloned().collect();
             let observers = Observers {
@@ -244,7 +243,7 @@ impl Ha {
         silence.is_dead(after).then(|| silence.time())
     }
 
-    async fn replace_dead(&self) -> Infallible {
+    async fn replace_dead(&self) -> ! {
         let mut attempts: BTreeMap<u16, Instant> = BTreeMap::new();
         loop {
             attempts.retain(|_, last| last.elapsed() < RETRY_DELAY);

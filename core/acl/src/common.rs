@@ -72,14 +72,13 @@ impl<'r> Parts<'r> {
     fn intersect(&self, limit: &Self) -> Vec<Rule> {
         let keys = self.keys.iter().flat_map(|(own, first)| {
             limit.keys.iter().filter_map(move |(other, second)| {
-                let sign: &[u8] = match [b'R', b'W']
-                    .map(|letter| own.contains(&letter) && other.contains(&letter))
-                {
-                    [true, true] => b"~",
-                    [true, false] => b"%R~",
-                    [false, true] => b"%W~",
-                    [false, false] => return None,
-                };
+                let sign: &[u8] =
+                    match b"RW".map(|letter| own.contains(&letter) && other.contains(&letter)) {
+                        [true, true] => b"~",
+                        [true, false] => b"%R~",
+                        [false, true] => b"%W~",
+                        [false, false] => return None,
+                    };
                 storable(sign, narrower(first, second)?)
             })
         });

@@ -86,7 +86,7 @@ impl CommandTable {
     pub fn answer_help(&self, command: &Command, out: &mut Vec<u8>) {
         let container = command.name().split('|').next().unwrap_or_default();
         let lines = self.help.get(container).map(Vec::as_slice).unwrap_or_default();
-        let mut shown: SmallVec<[&str; 64]> = SmallVec::new();
+        let mut shown: SmallVec<&str, 64> = SmallVec::new();
         // The first line describes the container. Each subcommand has a line that starts with its
         // name, followed by indented lines.
         let mut is_shown = true;
@@ -250,7 +250,7 @@ impl Answer<'_, '_> {
 fn keys_of<'t>(
     table: &'t CommandTable,
     inner: &Args<'_>,
-    positions: &mut SmallVec<[KeyPosition; 16]>,
+    positions: &mut SmallVec<KeyPosition, 16>,
 ) -> Result<&'t Command, Rejection> {
     let command = table.resolve(inner).map_err(|_| Rejection::GetKeysUnknownCommand)?;
     if !command.has_keys() {
@@ -287,7 +287,7 @@ fn encode_key_flags(
         _ => &[],
     };
     let spec = command.key_specs.get(position.spec);
-    let flags: SmallVec<[&str; 4]> = match (by_options, spec) {
+    let flags: SmallVec<&str, 4> = match (by_options, spec) {
         ([], Some(spec)) => spec.flags().collect(),
         (flags, _) => flags.iter().copied().collect(),
     };

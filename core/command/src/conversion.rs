@@ -65,11 +65,11 @@ const DOUBLE_BYTES_MAX: usize = 32;
 #[derive(Debug)]
 pub struct Converter {
     /// The aggregates that contain the current position.
-    levels: SmallVec<[Level; 4]>,
+    levels: SmallVec<Level, 4>,
     /// The remaining bytes of the current bulk string, including the CRLF.
     body: usize,
     /// The part of this bulk string that has arrived, if it can be a double.
-    double: Option<SmallVec<[u8; DOUBLE_BYTES_MAX]>>,
+    double: Option<SmallVec<u8, DOUBLE_BYTES_MAX>>,
     /// The last piece has ended within a long line of text.
     is_in_line: bool,
 }
@@ -100,7 +100,7 @@ impl Converter {
     #[must_use]
     pub fn new(shape: &'static ReplyShape) -> Self {
         let reply = Level { elements: Elements::Each(shape), remaining: 1 };
-        Self { levels: smallvec::smallvec![reply], body: 0, double: None, is_in_line: false }
+        Self { levels: SmallVec::from([reply]), body: 0, double: None, is_in_line: false }
     }
 
     /// Appends the conversion of the next piece. A piece must not end within a line, except in the
@@ -141,7 +141,7 @@ impl Converter {
             out.extend_from_slice(part);
             return len;
         };
-        text.extend_from_slice(part);
+        text.extend(part);
         if self.body == 0 {
             let text = text.strip_suffix(b"\r\n").unwrap_or_default();
             match std::str::from_utf8(text) {

@@ -109,10 +109,9 @@ pub(crate) fn elements(value: &Value) -> Option<&[Value]> {
 
 /// Returns the value of `key` in a map.
 pub(crate) fn map_value<'v>(map: &'v Value, key: &str) -> Option<&'v Value> {
-    elements(map)?.chunks_exact(2).find_map(|pair| match pair {
-        [name, value] if text(name) == Some(key) => Some(value),
-        _ => None,
-    })
+    let (pairs, _) = elements(map)?.as_chunks();
+    let [_, value] = pairs.iter().find(|[name, _]| text(name) == Some(key))?;
+    Some(value)
 }
 
 /// Returns the string value of `key` in a map.

@@ -28,7 +28,6 @@ use resp::request::Span;
 use routing::SlotId;
 use routing::placement::KeySlots;
 use smallvec::SmallVec;
-use smallvec::smallvec;
 
 use crate::Args;
 use crate::merge::{Merge, Owners};
@@ -163,7 +162,7 @@ impl FanOutRequest {
     /// Whether two of the keys have the same slot.
     #[must_use]
     pub fn has_keys_in_same_slot(&self) -> bool {
-        let mut slots: SmallVec<[SlotId; 16]> = self.slots().collect();
+        let mut slots: SmallVec<SlotId, 16> = self.slots().collect();
         slots.sort_unstable();
         slots.array_windows().any(|[first, second]| first == second)
     }
@@ -179,13 +178,14 @@ impl FanOutRequest {
         frame: &[u8],
         destination_of: impl FnMut(usize, SlotId) -> usize,
         out: &mut Vec<u8>,
-    ) -> Option<(SmallVec<[Part; 4]>, Merge)> {
+    ) -> Option<(SmallVec<Part, 4>, Merge)> {
         let kind = self.kind?;
         let (mut parts, owners) = self.assign(destination_of)?;
         if with_options::has_options(kind) {
             return with_options::split(self, frame, parts, owners, out);
         }
-        let mut sizes: SmallVec<[PartSize; 4]> = smallvec![PartSize::default(); parts.len()];
+        let mut sizes: SmallVec<PartSize, 4> =
+            std::iter::repeat_n(PartSize::default(), parts.len()).collect();
         let sizes = sizes.as_mut_slice();
         let items = self.items.iter().zip(owners.as_slice());
         for (item, owner) in items.clone() {
@@ -219,9 +219,9 @@ impl FanOutRequest {
     fn assign(
         &self,
         mut destination_of: impl FnMut(usize, SlotId) -> usize,
-    ) -> Option<(SmallVec<[Part; 4]>, Owners)> {
-        let mut parts: SmallVec<[Part; 4]> = SmallVec::new();
-        let mut owners: Owners = smallvec![0; self.items.len()];
+    ) -> Option<(SmallVec<Part, 4>, Owners)> {
+        let mut parts: SmallVec<Part, 4> = SmallVec::new();
+        let mut owners: Owners = std::iter::repeat_n(0, self.items.len()).collect();
         // A small cache from destinations to their parts. It avoids a search of `parts` for each
         // key, which is slow because the processor cannot predict where it ends.
         let mut recent = [None; RECENT_DESTINATIONS];

@@ -104,7 +104,7 @@ pub(crate) fn key_in_other_database<'a>(
 }
 
 /// The beginnings of the keys that a request selects without naming them.
-pub(crate) fn key_patterns<'a>(command: &Command, args: &Args<'a>) -> SmallVec<[&'a [u8]; 2]> {
+pub(crate) fn key_patterns<'a>(command: &Command, args: &Args<'a>) -> SmallVec<&'a [u8], 2> {
     let glob = match command.name() {
         "keys" => args.get(1),
         "scan" => (2..args.len())

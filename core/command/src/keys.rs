@@ -244,7 +244,7 @@ fn number(spec: &Value, name: &str) -> Option<usize> {
 pub(crate) fn find(
     command: &Command,
     args: &Args<'_>,
-    keys: &mut SmallVec<[KeyPosition; 16]>,
+    keys: &mut SmallVec<KeyPosition, 16>,
 ) -> Result<(), KeysNotFound> {
     match command.key_rule {
         KeyRule::Single(index) if index < args.len() => keys.push(KeyPosition { index, spec: 0 }),
@@ -289,7 +289,7 @@ pub(crate) fn find(
 pub(crate) fn find_by_specs(
     specs: &[KeySpec],
     args: &Args<'_>,
-    keys: &mut SmallVec<[KeyPosition; 16]>,
+    keys: &mut SmallVec<KeyPosition, 16>,
 ) -> Result<(), KeysNotFound> {
     for (number, spec) in specs.iter().enumerate().filter(|(_, spec)| !spec.is_not_key()) {
         find_by_spec(spec, number, args, keys)?;
@@ -301,7 +301,7 @@ fn find_by_spec(
     spec: &KeySpec,
     number: usize,
     args: &Args<'_>,
-    keys: &mut SmallVec<[KeyPosition; 16]>,
+    keys: &mut SmallVec<KeyPosition, 16>,
 ) -> Result<(), KeysNotFound> {
     match &spec.begin {
         Begin::Index(index) => find_from(spec, number, *index, args, keys),
@@ -326,7 +326,7 @@ fn find_from(
     number: usize,
     begin: usize,
     args: &Args<'_>,
-    keys: &mut SmallVec<[KeyPosition; 16]>,
+    keys: &mut SmallVec<KeyPosition, 16>,
 ) -> Result<(), KeysNotFound> {
     let (first, last, step) = match spec.find {
         Find::Range { last_key, step, limit } => {
@@ -464,12 +464,12 @@ pub struct UsedKey {
 impl CommandTable {
     /// The command of a request that a server has executed, and its keys. `None` if the table does not describe them.
     #[must_use]
-    pub fn replicated(&self, args: &Args<'_>) -> Option<(&Command, SmallVec<[UsedKey; 4]>)> {
+    pub fn replicated(&self, args: &Args<'_>) -> Option<(&Command, SmallVec<UsedKey, 4>)> {
         let mut command = self.lookup(args.get(0)?)?;
         if !command.sub_commands.is_empty() {
             command = self.sub_command(command, args.get(1)?)?;
         }
-        let mut positions: SmallVec<[KeyPosition; 16]> = SmallVec::new();
+        let mut positions: SmallVec<KeyPosition, 16> = SmallVec::new();
         find(command, args, &mut positions).ok()?;
         let used = positions.iter().map(|position| {
             let spec = command.key_specs.get(position.spec);

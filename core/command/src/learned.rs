@@ -310,8 +310,8 @@ impl Learned {
     }
 
     /// The keys of a request, as far as they are known.
-    pub(crate) fn keys<'a>(&self, args: &Args<'a>) -> SmallVec<[&'a [u8]; 4]> {
-        let mut positions: SmallVec<[KeyPosition; 16]> = SmallVec::new();
+    pub(crate) fn keys<'a>(&self, args: &Args<'a>) -> SmallVec<&'a [u8], 4> {
+        let mut positions: SmallVec<KeyPosition, 16> = SmallVec::new();
         let specs = self.called(args).ok().and_then(|called| called.key_specs.as_ref());
         // An invalid request has no keys, or only some. The server returns the error.
         let _unfindable = specs.map(|specs| keys::find_by_specs(specs, args, &mut positions));

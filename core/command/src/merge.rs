@@ -25,7 +25,7 @@ use crate::rejection::OTHER_PARTS;
 use crate::rejection::UNEXPECTED_PART_REPLY;
 
 /// The part of each key.
-pub(crate) type Owners = SmallVec<[u16; 16]>;
+pub(crate) type Owners = SmallVec<u16, 16>;
 
 /// Collects and merges the replies of a fan-out.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub struct Merge {
     join: Join,
     /// Whether the command changes data.
     is_write: bool,
-    replies: SmallVec<[Option<Bytes>; 2]>,
+    replies: SmallVec<Option<Bytes>, 2>,
     missing: usize,
 }
 
@@ -76,20 +76,20 @@ impl Merge {
             kind,
             FanOutKind::Mset | FanOutKind::Msetex | FanOutKind::Del | FanOutKind::Unlink
         );
-        Self { join, is_write, replies: smallvec::smallvec![None; parts], missing: parts }
+        Self { join, is_write, replies: std::iter::repeat_n(None, parts).collect(), missing: parts }
     }
 
     /// Replaces the integer that a server returns for a whole request by another one.
     #[must_use]
     pub fn with_number(number: i64) -> Self {
         let join = Join::Number(number);
-        Self { join, is_write: false, replies: smallvec::smallvec![None], missing: 1 }
+        Self { join, is_write: false, replies: SmallVec::from([None]), missing: 1 }
     }
 
     /// Collects the pieces of a single reply.
     #[must_use]
     pub fn of_one() -> Self {
-        Self { join: Join::Same, is_write: false, replies: smallvec::smallvec![None], missing: 1 }
+        Self { join: Join::Same, is_write: false, replies: SmallVec::from([None]), missing: 1 }
     }
 
     /// The number of parts.
@@ -178,7 +178,7 @@ impl Merge {
     }
 
     fn join_values(&self, owners: &[u16], out: &mut Vec<u8>) -> Result<(), Failure> {
-        let mut cursors: SmallVec<[Elements<'_>; 4]> = SmallVec::new();
+        let mut cursors: SmallVec<Elements<'_>, 4> = SmallVec::new();
         for reply in self.checked_replies() {
             cursors.push(reply::elements(reply?).map_err(|_| Failure::WrongForm)?);
         }

@@ -9,7 +9,7 @@ use crate::joined_keys::{key_in_other_database, key_patterns};
 use crate::{Args, Command, CommandTable};
 
 /// The digest of a script in small letters, or the name of a function. Longer names are shortened.
-pub type ScriptName = SmallVec<[u8; NAME_BYTES_MAX]>;
+pub type ScriptName = SmallVec<u8, NAME_BYTES_MAX>;
 
 const NAME_BYTES_MAX: usize = 64;
 
@@ -61,9 +61,9 @@ pub fn script_name(
         let digits = digest_of(given).map(|byte| {
             [byte >> 4, byte & 15].map(|nibble| nibble + if nibble < 10 { b'0' } else { b'a' - 10 })
         });
-        return ScriptName::from_slice(digits.as_flattened());
+        return ScriptName::from(digits.as_flattened());
     }
-    let mut name = ScriptName::from_slice(given.get(..NAME_BYTES_MAX).unwrap_or(given));
+    let mut name = ScriptName::from(given.get(..NAME_BYTES_MAX).unwrap_or(given));
     name.make_ascii_lowercase();
     name
 }

@@ -21,7 +21,7 @@ impl Command {
 
     /// The index of each key of a request, with its access. `None` if some keys cannot be found.
     #[must_use]
-    pub fn needed_keys(&self, args: &Args<'_>) -> Option<SmallVec<[(usize, KeyAccess); 16]>> {
+    pub fn needed_keys(&self, args: &Args<'_>) -> Option<SmallVec<(usize, KeyAccess), 16>> {
         let mut positions = SmallVec::new();
         // A script or a function with 0 keys. `keys::find` would report that as an error.
         let has_no_keys = self.flags.no_mandatory_keys && args.get(2) == Some(b"0");

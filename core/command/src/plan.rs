@@ -214,7 +214,7 @@ impl CommandTable {
 
     /// Returns the keys of a request in order, without duplicates.
     #[must_use]
-    pub fn request_keys<'a>(&self, args: &Args<'a>) -> SmallVec<[&'a [u8]; 4]> {
+    pub fn request_keys<'a>(&self, args: &Args<'a>) -> SmallVec<&'a [u8], 4> {
         let Ok(command) = self.resolve(args) else {
             return Learned::of(self, args).map(|learned| learned.keys(args)).unwrap_or_default();
         };
@@ -251,9 +251,9 @@ impl CommandTable {
 
 /// Returns the keys of a request with this command in order, without duplicates.
 #[must_use]
-pub fn command_keys<'a>(command: &Command, args: &Args<'a>) -> SmallVec<[&'a [u8]; 4]> {
-    let mut keys: SmallVec<[&[u8]; 4]> = SmallVec::new();
-    let mut positions: SmallVec<[KeyPosition; 16]> = SmallVec::new();
+pub fn command_keys<'a>(command: &Command, args: &Args<'a>) -> SmallVec<&'a [u8], 4> {
+    let mut keys: SmallVec<&[u8], 4> = SmallVec::new();
+    let mut positions: SmallVec<KeyPosition, 16> = SmallVec::new();
     // If some keys cannot be found, use those before them, as in `forward_slot`.
     let _unfindable = keys::find(command, args, &mut positions);
     let named = positions.iter().filter_map(|position| args.get(position.index));
@@ -452,7 +452,7 @@ fn forward_slot(
     command: &Command,
     args: &Args<'_>,
 ) -> Result<SlotId, Rejection> {
-    let mut positions: SmallVec<[KeyPosition; 16]> = SmallVec::new();
+    let mut positions: SmallVec<KeyPosition, 16> = SmallVec::new();
     // If some keys cannot be found, use those before them: PFMERGE is valid with only a
     // destination. In all other cases the request is invalid. It is forwarded anyway, so that Redis
     // 7.0 returns its own error text, before it executes anything.

@@ -96,7 +96,7 @@ pub(crate) fn run(site: &mut Site, round: &Round, number: usize) -> ControlFlow<
         site,
         round,
         |scene| {
-            let doomed = Some(scene.group).filter(|_| has_no_guard(&round.rows));
+            let doomed = has_no_guard(&round.rows).then_some(scene.group);
             round.events.iter().for_each(|event| scene.begin(event));
             if round.rows.has("primary:kill|primary:restart|primary:wipe") {
                 survivors = sample_of_old_keys(scene.site, doomed);

@@ -139,10 +139,10 @@ impl Link {
             Ok(_) => bail!("a message arrived only in part"),
             Err(error) => return Err(error.into()),
         }
-        let mut numbers = header.chunks_exact(4).map(|number| {
-            let number = <[u8; 4]>::try_from(number).map_or(0, u32::from_le_bytes);
-            usize::try_from(number).unwrap_or(usize::MAX)
-        });
+        let (numbers, _) = header.as_chunks();
+        let mut numbers = numbers
+            .iter()
+            .map(|number| usize::try_from(u32::from_le_bytes(*number)).unwrap_or(usize::MAX));
         let json_len = numbers.next().unwrap_or(0);
         let data_len = numbers.next().unwrap_or(0);
         ensure!(json_len <= JSON_LEN_MAX, "a message is too long: {json_len} bytes");

@@ -5,7 +5,6 @@
 //!
 //! Bounds: [`RESTART_PAUSE`] between two starts; [`STOP_TIMEOUT`].
 
-use std::convert::Infallible;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -73,7 +72,7 @@ impl Child {
 
     /// Starts the dashboard again whenever it ends. After a hot restart, this first waits until the old
     /// dashboard has released its port.
-    pub(super) async fn keep_running(&mut self, listen: &str) -> Infallible {
+    pub(super) async fn keep_running(&mut self, listen: &str) -> ! {
         let mut waited = Duration::ZERO;
         while self.running.is_none()
             && waited < STOP_TIMEOUT

@@ -99,7 +99,8 @@ fn skipped_lines(text: &str) -> Result<Vec<RangeInclusive<usize>>> {
         }
         if !has_same_line_count {
             // The lines after the first difference do not correspond to each other.
-            return Ok(vec![number..=number]);
+            let first_difference = number..=number;
+            return Ok(vec![first_difference]);
         }
         match ranges.last_mut() {
             Some(range) if range.end() + 1 == number => *range = *range.start()..=number,

@@ -110,11 +110,9 @@ fn collect(info: &Value, docs: &Value, entries: &mut Vec<(String, String)>) -> R
 
 /// Returns the value of a key in a map.
 fn field<'v>(map: &'v Value, key: &str) -> Option<&'v Value> {
-    let pairs = map.get("map")?.as_array()?;
-    pairs.chunks_exact(2).find_map(|pair| match pair {
-        [name, value] if name == key => Some(value),
-        _ => None,
-    })
+    let (pairs, _) = map.get("map")?.as_array()?.as_chunks();
+    let [_, value] = pairs.iter().find(|[name, _]| name == key)?;
+    Some(value)
 }
 
 /// Removes a key from a map and returns its value.

@@ -1,5 +1,5 @@
 use proptest::prelude::*;
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::*;
 use crate::message::expected_reply::ExpectedReply;
@@ -86,8 +86,8 @@ proptest! {
 #[test]
 fn a_run_is_returned_with_its_last_reply() {
     let mut in_flight = InFlight::default();
-    in_flight.push(Run::new(Some('a'), smallvec![request(3), request(4)], 7_500));
-    in_flight.push(Run::new(Some('b'), smallvec![request(5)], 8_000));
+    in_flight.push(Run::new(Some('a'), SmallVec::from([request(3), request(4)]), 7_500));
+    in_flight.push(Run::new(Some('b'), SmallVec::from([request(5)]), 8_000));
     assert_eq!(in_flight.oldest_ms(), Some(7));
     assert!(in_flight.answer_front().is_none());
     assert_eq!(in_flight.answer_front().map(|run| run.reply_to), Some(Some('a')));
@@ -99,10 +99,10 @@ fn a_run_is_returned_with_its_last_reply() {
 #[test]
 fn a_fence_resolves_when_all_earlier_requests_are_answered() {
     let mut in_flight = InFlight::default();
-    in_flight.push(Run::new(Some('a'), smallvec![request(3), request(4)], 0));
+    in_flight.push(Run::new(Some('a'), SmallVec::from([request(3), request(4)]), 0));
     let (token, mut resolved) = FenceToken::new();
     in_flight.push_fence(token);
-    in_flight.push(Run::new(Some('b'), smallvec![request(5)], 0));
+    in_flight.push(Run::new(Some('b'), SmallVec::from([request(5)]), 0));
     in_flight.answer_front();
     assert!(resolved.try_recv().is_err());
     in_flight.answer_front();
@@ -121,10 +121,10 @@ fn a_fence_resolves_at_once_when_nothing_is_in_flight() {
 #[test]
 fn a_fence_behind_kept_requests_waits_for_them_after_a_loss() {
     let mut in_flight = InFlight::default();
-    in_flight.push(Run::new(Some('a'), smallvec![request(10)], 0));
+    in_flight.push(Run::new(Some('a'), SmallVec::from([request(10)]), 0));
     let (first, mut first_resolved) = FenceToken::new();
     in_flight.push_fence(first);
-    in_flight.push(Run::new(Some('b'), smallvec![request(20)], 0));
+    in_flight.push(Run::new(Some('b'), SmallVec::from([request(20)]), 0));
     let (second, mut second_resolved) = FenceToken::new();
     in_flight.push_fence(second);
     let (failed, dropped) = in_flight.fail_written(20);

@@ -8,7 +8,7 @@ use crate::message::route_batch::RouteRequest;
 /// Requests for the router, all within `data`.
 pub(in crate::session) struct Batch {
     pub(in crate::session) data: Bytes,
-    pub(in crate::session) requests: SmallVec<[RouteRequest; 1]>,
+    pub(in crate::session) requests: SmallVec<RouteRequest, 1>,
 }
 
 impl Batch {

@@ -168,7 +168,7 @@ pub(in crate::session) fn reserve(
     session: &mut SessionActor,
     first_bytes: usize,
     bytes: usize,
-) -> SmallVec<[RouteRequest; 1]> {
+) -> SmallVec<RouteRequest, 1> {
     let expected = bytes.div_ceil(first_bytes.max(1)).min(RESERVED_MAX);
     session.window.reserve(expected, &session.worker.io.spares.window);
     session.worker.io.spares.routed.take_for_batch(expected)

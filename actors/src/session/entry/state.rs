@@ -59,4 +59,4 @@ pub(crate) struct KeysInFlight(pub(crate) HashMap<u64, u64>);
 
 /// The slots of the reads since the window was empty.
 #[derive(Default)]
-pub(crate) struct ReadsInFlight(pub(crate) SmallVec<[SlotId; 8]>);
+pub(crate) struct ReadsInFlight(pub(crate) SmallVec<SlotId, 8>);

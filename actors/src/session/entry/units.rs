@@ -54,7 +54,7 @@ pub(super) fn plan(session: &mut SessionActor, request: &Request<'_>) -> Option<
     {
         return None;
     }
-    let mut keys: SmallVec<[&[u8]; 4]> = queue.keys.names.iter().map(|key| &**key).collect();
+    let mut keys: SmallVec<&[u8], 4> = queue.keys.names.iter().map(|key| &**key).collect();
     keys.dedup();
     let (slot, slots) =
         worker.with_slots(client.next_database(), |slots| slots_of(&keys, slots))?;
@@ -112,7 +112,7 @@ pub(super) fn send(session: &mut SessionActor, request: &mut Request<'_>, plan: 
         reply: session.reply_sizes.expected(tag.may_be_large),
         fan_out: plan.slots,
     };
-    session.route(&mut Batch { data, requests: SmallVec::from_buf([routed]) });
+    session.route(&mut Batch { data, requests: SmallVec::from([routed]) });
     let command = planned.command.map(Command::id);
     session.stages.sent_unit =
         Some(Box::new(SentUnit { ticket, command, queue, slot: plan.slot, is_due: false }));

@@ -108,7 +108,7 @@ async fn write_forever(root: &Path) {
         }
     };
     filesystem.multi(&[create("/session", "own".to_owned(), Lifetime::Session)]).await.unwrap();
-    for number in first.. {
+    for number in first..u64::MAX {
         let data = number.to_string();
         let set = |path| Change::Set { path, data: data.clone().into(), version: None };
         let mut changes: Vec<_> = (0..NODES).map(node_path).map(set).collect();

@@ -11,7 +11,6 @@
 //! Bounds: [`CHECKS`] connections per fence and round, each with [`CONNECT_TIMEOUT`].
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::time::Duration;
 
@@ -58,8 +57,8 @@ pub(super) async fn remove_all(
 }
 
 /// Reports the stale fences in ZooKeeper, and removes those of dead proxies.
-pub(super) async fn watch(api: &Api, zookeeper: Option<&str>, log: &Logger) -> Infallible {
-    let Some(addrs) = zookeeper else { return std::future::pending().await };
+pub(super) async fn watch(api: &Api, zookeeper: Option<&str>, log: &Logger) -> ! {
+    let Some(addrs) = zookeeper else { std::future::pending::<!>().await };
     let mut last_error = String::new();
     loop {
         let error = match connect(Kind::ZooKeeper, addrs, None, Timeouts::default()).await {
@@ -82,7 +81,7 @@ async fn watch_in_session(
     api: &Api,
     coordinator: &dyn Coordinator,
     log: &Logger,
-) -> Result<Infallible, ImportError> {
+) -> Result<!, ImportError> {
     let paths = find(coordinator, &api.product_name).await?;
     let mut reported = BTreeSet::new();
     loop {

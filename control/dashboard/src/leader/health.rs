@@ -4,7 +4,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -175,11 +174,7 @@ impl Health {
         self.store_fault.replace(error.or_else(|| slowness(begun)));
     }
 
-    async fn watch_member(
-        &self,
-        control: &Control,
-        member: &Place,
-    ) -> Result<Infallible, CoordinatorError> {
+    async fn watch_member(&self, control: &Control, member: &Place) -> Result<!, CoordinatorError> {
         let node = Paths::new(&control.settings.model.product_name)?.dashboard();
         let session = member.connect(control.settings.timeouts).await?;
         loop {

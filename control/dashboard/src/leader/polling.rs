@@ -46,7 +46,8 @@ impl Polling {
         let control = &self.control;
         let mut ticks = interval(PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        for round in 0.. {
+        let mut round = 0;
+        loop {
             ticks.tick().await;
             let proxies = control.all_proxies();
             let servers = control.all_servers();
@@ -71,6 +72,7 @@ impl Polling {
                     control.spawn(async move { polling.ask_server(&addr).await });
                 }
             }
+            round += 1;
         }
     }
 

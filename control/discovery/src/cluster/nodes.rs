@@ -201,10 +201,10 @@ fn field<'v>(value: &'v Value, name: &str) -> Option<&'v Value> {
         Value::Map(pairs) => {
             pairs.iter().find(|(key, _)| key.as_str() == Some(name)).map(|(_, value)| value)
         }
-        _ => value.as_array()?.chunks_exact(2).find_map(|pair| match pair {
-            [key, value] if key.as_str() == Some(name) => Some(value),
-            _ => None,
-        }),
+        _ => {
+            let (pairs, _) = value.as_array()?.as_chunks();
+            pairs.iter().find(|[key, _]| key.as_str() == Some(name)).map(|[_, value]| value)
+        }
     }
 }
 

@@ -8,7 +8,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -98,7 +97,9 @@ impl Ticks {
     /// Sets a tick on the source once per `period`, until the task is aborted.
     async fn set(&self, transfer: &KeyTransfer, markers: &Markers, period: Duration) {
         let mut kept = None;
-        for number in 1.. {
+        let mut number = 0;
+        loop {
+            number += 1;
             let conn = match kept.take() {
                 Some(conn) => Ok(conn),
                 None => transfer.connect(&transfer.request.source).await,
@@ -211,7 +212,7 @@ struct FeedReader {
 }
 
 impl FeedReader {
-    async fn run(&self) -> Result<Infallible, TransferError> {
+    async fn run(&self) -> Result<!, TransferError> {
         let has_offsets = self.markers.marking == Marking::Offsets;
         let wanted = if has_offsets { Wanted::Psync } else { Wanted::Sync };
         let mut link = self.open(wanted).await.map_err(|error| self.refusal(error))?;

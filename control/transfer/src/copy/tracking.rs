@@ -13,7 +13,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -131,7 +130,7 @@ impl Reports {
     }
 
     /// Collects the reports of the source and sends the pings, until that fails.
-    async fn read(&self, mut client: RedisClient) -> Result<Infallible, TrackingError> {
+    async fn read(&self, mut client: RedisClient) -> Result<!, TrackingError> {
         let mut idle_until = Instant::now() + PING_PERIOD;
         loop {
             while self.pings_answered.get() < self.pings_wanted.get() {

@@ -232,7 +232,9 @@ fn pattern(old: &[PlacementRule], new: &[PlacementRule]) -> Vec<u8> {
             changed.iter().filter_map(|rule| rule.beginning().get(at).copied()),
         );
         if bytes.iter().all(u8::is_ascii_alphanumeric) {
-            pattern.extend([b'['].into_iter().chain(bytes).chain([b']']));
+            pattern.push(b'[');
+            pattern.extend(bytes);
+            pattern.push(b']');
         } else {
             // Other bytes may have a special meaning in a glob pattern.
             pattern.push(b'?');

@@ -202,10 +202,9 @@ pub(crate) fn score_bits(score: &[u8]) -> Option<u64> {
 
 /// A field of a list of names and values.
 fn field<'v>(content: &'v Value, name: &str) -> Option<&'v Value> {
-    let mut pairs = content.as_array()?.chunks_exact(2);
-    pairs.find_map(|pair| {
-        pair.first()?.as_str().is_some_and(|key| key == name).then(|| pair.get(1))?
-    })
+    let (pairs, _) = content.as_array()?.as_chunks();
+    let [_, value] = pairs.iter().find(|[key, _]| key.as_str() == Some(name))?;
+    Some(value)
 }
 
 fn texts(content: &Value) -> Vec<&[u8]> {

@@ -77,10 +77,10 @@ pub(super) fn parse(
 pub(super) fn split(
     request: &FanOutRequest,
     frame: &[u8],
-    mut parts: SmallVec<[Part; 4]>,
+    mut parts: SmallVec<Part, 4>,
     owners: Owners,
     out: &mut Vec<u8>,
-) -> Option<(SmallVec<[Part; 4]>, Merge)> {
+) -> Option<(SmallVec<Part, 4>, Merge)> {
     let kind = request.kind?;
     let options = frame.get(request.items.last()?.encoded.end as usize..)?;
     let mut items: Vec<Vec<&[u8]>> = vec![Vec::new(); parts.len()];

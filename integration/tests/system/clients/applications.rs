@@ -84,7 +84,7 @@ pub(super) fn read_hot_key(client: &mut Client<'_>) {
         for (reader, needed) in readers.iter_mut().zip(&mut needed) {
             reader.conn = reader.conn.take().or_else(|| reader.connect(false).ok());
             reader.conn.take_if(|conn| conn.try_send(encode(&read).repeat(READS)).is_err());
-            *needed = Some(acknowledged).filter(|_| !has_old_values);
+            *needed = (!has_old_values).then_some(acknowledged);
             let own = [read.clone(), words(&format!("INCR {key}")), read.clone()];
             let Ok(replies) = client.send(&own) else { continue };
             let [before, written, after] = [0, 1, 2].map(|at| count_in(&replies[at]));

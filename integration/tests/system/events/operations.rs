@@ -282,7 +282,7 @@ impl Scene<'_> {
             self.promoting = self.site.start_admin(&line).ok();
             let_pass(Duration::from_millis(self.random.below(300)));
         } else if self.order(&line) {
-            self.other_primary = Some(self.primaries[self.group]).filter(|_| self.has_faults());
+            self.other_primary = self.has_faults().then_some(self.primaries[self.group]);
             std::mem::swap(&mut self.primaries[self.group], &mut self.replica);
         }
     }

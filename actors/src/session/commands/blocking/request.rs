@@ -153,7 +153,7 @@ impl Request {
             _ => None,
         };
         let remaining = remaining.map(|remaining| self.unit.format(remaining));
-        let mut words: SmallVec<[&[u8]; 8]> = self.args.iter().map(|arg| &**arg).collect();
+        let mut words: SmallVec<&[u8], 8> = self.args.iter().map(|arg| &**arg).collect();
         if let (Some(word), Some(remaining)) = (words.get_mut(self.limit_index), &remaining) {
             *word = remaining.as_bytes();
         }

@@ -91,11 +91,13 @@ impl Records {
         if let Ok(usage) = stored(&control).await {
             self.vouches.borrow_mut().merge(&usage.vouches);
         }
-        for turn in 0_usize.. {
+        let mut turn = 0;
+        loop {
             sleep(ASK_PERIOD).await;
             if control.may_act() && self.collect(&control, turn).await.is_some() {
                 sleep(WRITE_PAUSE).await;
             }
+            turn += 1;
         }
     }
 
