@@ -29,7 +29,7 @@ pub fn python_in(programs: &str, program: &str) -> Command {
 /// Runs a JavaScript program of a folder of `integration/`.
 #[must_use]
 pub fn node_in(programs: &str, program: &str) -> Command {
-    let mut command = Command::new("node");
+    let mut command = Command::new(libraries(programs).join("node/node"));
     command.args(["--preserve-symlinks", "--preserve-symlinks-main"]);
     command.arg(libraries(programs).join("node").join(program));
     command

@@ -86,7 +86,7 @@ export function showNotices(product) {
 /**
  * Only changed parts are replaced, because screen readers announce every replacement.
  * @template T
- * @param {keyof SHOWN_MAX} id
+ * @param {keyof typeof SHOWN_MAX} id
  * @param {T[]} entries
  * @param {(entry: T) => HTMLElement} itemOf
  */
