@@ -30,7 +30,8 @@ fn other_servers_are_detected() {
     let no_model = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}";
     assert_eq!(error_for(no_model), ApiError::Body);
     let incomplete = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{";
-    assert_eq!(error_for(incomplete), ApiError::Body);
+    let error = error_for(incomplete);
+    assert!(matches!(error, ApiError::Http(HttpError::Response(_))), "{error}");
     let error = error_for("-ERR unknown command\r\n\r\n");
     assert!(matches!(error, ApiError::Http(HttpError::Response(_))), "{error}");
 }
