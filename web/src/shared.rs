@@ -2,6 +2,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod body;
+mod empty_host;
 pub(crate) mod foreign_pages;
 pub(crate) mod hosts;
 pub(crate) mod page;

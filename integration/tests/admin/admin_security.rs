@@ -24,9 +24,15 @@ fn tools_can_use_all_addresses_and_names_of_the_proxy() {
     let proxy = options.config("admin_hosts = \"proxy.example, .corp.example\"").start();
     let model = proxy.admin().get("/api/proxy/model").json();
     let hostname = model["hostname"].as_str().unwrap();
-    for host in
-        ["localhost:11080", "127.0.0.1", "[::1]:1", hostname, "proxy.example:80", "a.corp.example"]
-    {
+    for host in [
+        "localhost:11080",
+        "127.0.0.1",
+        "[::1]:1",
+        hostname,
+        "proxy.example:80",
+        "a.corp.example",
+        "",
+    ] {
         for request in ["GET /api/proxy/model", "GET /proxy", "PUT /api/proxy/forcegc/{x}"] {
             assert_eq!(ask(&proxy, request, host, &[]).status, 200, "{host}: {request}");
         }
