@@ -6,9 +6,10 @@
 use std::process::ExitCode;
 
 #[cfg(feature = "mimalloc")]
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+mod allocator;
 
 fn main() -> ExitCode {
+    #[cfg(feature = "mimalloc")]
+    allocator::start_returning_memory();
     program::main(concat!(env!("CARGO_PKG_VERSION"), " (", env!("KEYWAY_BUILT_FROM"), ")"))
 }

@@ -3,8 +3,6 @@
 pub(crate) mod cgroup;
 pub(crate) mod limits;
 pub(crate) mod logging;
-#[cfg(feature = "mimalloc")]
-pub(crate) mod memory;
 pub(crate) mod notify;
 pub(crate) mod output;
 pub(crate) mod pidfile;

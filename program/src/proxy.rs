@@ -87,8 +87,6 @@ pub(crate) fn start_process_tasks(
     net::spawn(reopen_on_hangup(hangup, log_file, log.clone()));
     let progress = Progress::default();
     net::spawn(spawn::on_signal(progress.clone(), log.clone())?);
-    #[cfg(feature = "mimalloc")]
-    net::spawn(crate::process::memory::return_free_memory());
     Ok(progress)
 }
 
