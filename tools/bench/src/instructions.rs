@@ -72,7 +72,7 @@ const HOT_KEYS_MODULE: &str = "actors::session::hot_keys::";
 const KEY_FUNCTION: &str = "actors::session::hot_keys::count_key";
 
 /// The function that reports the hot keys of a second.
-const REPORT_FUNCTION: &str = "actors::supervisor::SupervisorActor::report_hot_keys";
+const REPORT_FUNCTION: &str = "<actors::supervisor::SupervisorActor>::report_hot_keys";
 
 /// callgrind answers within this time.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(60);

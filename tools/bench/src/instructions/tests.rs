@@ -13,7 +13,7 @@ const CALLS: &str = "fn=execute\n1 500\n\
     cfn=other\ncalls=7 0\n1 60\n\
     fn=actors::session::hot_keys::count\n\
     cfn=actors::session::hot_keys::count_key\ncalls=6 0\n1 240\n\
-    fn=retain\ncfn=actors::session::hot_keys::measure::{{closure}}\ncalls=1 0\n1 9\n";
+    fn=retain\ncfn=actors::session::hot_keys::measure::{closure#1}\ncalls=1 0\n1 9\n";
 
 #[test]
 fn nested_calls_for_hot_keys_count_once() {
