@@ -2,8 +2,8 @@
 
 pub(crate) mod audit;
 pub(crate) mod body;
-mod empty_host;
 pub(crate) mod foreign_pages;
+mod host_header;
 pub(crate) mod hosts;
 pub(crate) mod page;
 pub(crate) mod reply;

@@ -45,7 +45,7 @@ fn health_checks_and_prometheus_may_use_any_name() {
     let server = RedisServer::start();
     let proxy = KeywayProxy::options().over([&server]).start();
     for path in ["/healthz", "/readyz", "/metrics"] {
-        for host in ["redis.example", "", "haproxy-check"] {
+        for host in ["redis.example", "", "haproxy-check", "http://127.0.0.1/"] {
             assert_eq!(ask(&proxy, &format!("GET {path}"), host, &[]).status, 200, "{host}");
         }
         let mut old = AdminClient::anonymous(proxy.admin_addr());

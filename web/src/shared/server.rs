@@ -47,7 +47,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use crate::shared::throttle::{LineLimit, Throttle};
-use crate::shared::{audit, empty_host, foreign_pages};
+use crate::shared::{audit, foreign_pages, host_header};
 
 /// The maximum number of connections.
 const CONNECTIONS_MAX: usize = 512;
@@ -396,7 +396,7 @@ impl AsyncRead for Connection {
             let mut ahead = ReadBuf::new(&mut bytes);
             ready!(Pin::new(&mut self.socket).poll_read(context, &mut ahead))?;
             self.pipelined.extend_from_slice(ahead.filled());
-            empty_host::give_name(&mut self.pipelined);
+            host_header::repair(&mut self.pipelined);
         }
         self.has_unparsed_bytes = !self.pipelined.is_empty();
         self.pass_on(buffer);
