@@ -28,6 +28,7 @@ pub(crate) fn start_returning_memory() {
     // If the system refuses the thread, memory is still returned during allocations.
     let _ = thread::Builder::new().name("free-memory".to_owned()).spawn(|| {
         loop {
+            #[expect(clippy::disallowed_methods, reason = "this thread runs no actor")]
             thread::sleep(KEPT_FOR);
             mimalloc::collect(false);
         }
