@@ -122,8 +122,14 @@ fn check_new_clients_get_in(
     let end = Deadline::after(length);
     let mut waiting = VecDeque::new();
     let mut connected = 0;
+    let mut skipped = 0.0;
     while end.remaining().is_some() {
-        while f64::from(connected) < end.elapsed().as_secs_f64() * f64::from(per_second) {
+        // If this process was held up, it makes up for at most 50 ms. A longer burst would have more than the rate, and
+        // could take all places before any client has waited.
+        let scheduled = end.elapsed().as_secs_f64() * f64::from(per_second);
+        let behind = scheduled - f64::from(connected);
+        skipped = f64::max(skipped, behind - f64::from(per_second) * 0.05);
+        while f64::from(connected) < scheduled - skipped {
             let mut client = groups.client();
             client.send(encode(&["GET", &stalled]));
             waiting.push_back((Deadline::after(patience), client));
