@@ -60,7 +60,13 @@ const apps = {
     const { Group } = (await import("bottleneck")).default;
     const group = new Group({ id: `api${process.env.FIRST}`, datastore: "ioredis", clientOptions: connection, reservoir: 1000 });
     return async (number, data) => {
-      const limiter = group.key(`user${Math.floor(number / 4)}`);
+      const user = `user${Math.floor(number / 4)}`;
+      await group.key(user).ready().catch((error) => {
+        ignoreUnknownOutcome(error);
+        // A limiter whose first request has failed rejects every later call.
+        return group.deleteKey(user);
+      });
+      const limiter = group.key(user);
       await repeatAfterUnknownOutcome(() => limiter.schedule(async () => note("done", number, data)));
       assert.equal(await repeatAfterUnknownOutcome(() => limiter.currentReservoir()), 999 - number % 4);
     };
