@@ -23,4 +23,5 @@ def send(number, data):
 loop, settings = asyncio.new_event_loop(), RedisSettings(HOST, PORT)
 asyncio.set_event_loop(loop)
 pool = loop.run_until_complete(create_pool(settings))
-run(send, lambda: run_worker({"functions": [job], "redis_settings": settings}))
+# A job that an ended worker had taken runs again ten seconds after its timeout. The default would outlast the test.
+run(send, lambda: run_worker({"functions": [job], "redis_settings": settings, "job_timeout": 5}))
