@@ -339,14 +339,18 @@ class Cache(Tasks):
 
 
 def earlier_package():
-    """Builds 0.4.0 from the history, once."""
+    """Builds 0.4.0 from the history, once. Its own release build needs LLVM tools that match the compiler."""
     folder = ROOT / "target/release-0.4.0"
     package = folder / "dist/keyway_0.4.0_amd64.deb"
     if not package.exists():
-        run("git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, folder / "source")
-        run("git", "checkout", "--quiet", "0cb9255e", cwd=folder / "source")
-        variables = os.environ | {"CARGO_TARGET_DIR": str(folder / "source/target")}
-        run(folder / "source/packaging/build", "--output", package.parent, "deb", env=variables, timeout=3600)
+        source = folder / "source"
+        if not source.exists():
+            run("git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, source)
+        run("git", "checkout", "--quiet", "0cb9255e", cwd=source)
+        variables = os.environ | {"CARGO_TARGET_DIR": str(source / "target")}
+        run("cargo", "build", "--profile", "fast", "--locked", "--package", "keyway", cwd=source, env=variables, timeout=3600)
+        options = ["--binary", source / "target/fast/keyway", "--output", package.parent]
+        run(source / "packaging/build", *options, "deb", env=variables, timeout=3600)
     return package
 
 
