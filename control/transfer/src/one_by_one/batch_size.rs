@@ -1,12 +1,16 @@
 //! The number of keys per MIGRATE: as many as the source can send in the configured time.
 //!
 //! The size doubles after a MIGRATE that took less than half of the time, and halves after one that
-//! took longer. Pure.
+//! took longer. It has a lower bound, because the measured time includes the network and the wait for busy
+//! servers. If these alone exceed the configured time, every batch would otherwise shrink to one key. Pure.
 
 use std::time::Duration;
 
-/// The number of keys in the first batch.
-const KEYS_AT_FIRST: usize = 16;
+/// The number of keys in the first batch. Smaller batches are only bounded in bytes.
+const KEYS_MIN: usize = 16;
+
+/// A batch of this size blocks its source hardly longer than a single small key does.
+const BYTES_MIN: u64 = 16 * 1024;
 
 /// The number of keys for the next MIGRATE: as many as the source can send in the configured time.
 #[derive(Debug)]
@@ -20,7 +24,7 @@ pub(crate) struct BatchSize {
 
 impl BatchSize {
     pub(crate) fn new(keys_max: usize, bytes_max: u64, time: Duration) -> Self {
-        let keys = KEYS_AT_FIRST.min(keys_max);
+        let keys = KEYS_MIN.min(keys_max);
         Self { keys, keys_max, bytes: bytes_max, bytes_max, time }
     }
 
@@ -42,11 +46,11 @@ impl BatchSize {
     /// Adjusts the size to the measured time.
     pub(crate) fn adjust(&mut self, keys: usize, bytes: u64, taken: Duration) {
         if taken > self.time {
-            self.keys = (keys / 2).max(1);
-            // A batch that has used most of the byte limit may have been slow because of its size,
-            // so that limit is halved, too.
-            if bytes > self.bytes / 2 {
-                self.bytes = (self.bytes / 2).max(1);
+            self.keys = (keys / 2).max(KEYS_MIN).min(self.keys_max);
+            // A batch that has few keys, or has used most of the byte limit, may have been slow
+            // because of its size, so that limit is halved, too.
+            if keys <= KEYS_MIN || bytes > self.bytes / 2 {
+                self.bytes = (bytes.min(self.bytes) / 2).max(BYTES_MIN).min(self.bytes_max);
             }
         } else if taken < self.time / 2 {
             if keys >= self.keys {
@@ -76,10 +80,26 @@ mod tests {
         }
         size.adjust(100, 100, Duration::from_millis(4));
         assert_eq!(take(&size), 100, "neither fast nor slow");
-        for expected in [50, 25, 12, 6, 3, 1, 1] {
+        for expected in [50, 25, 16, 16] {
             size.adjust(take(&size), 100, Duration::from_millis(6));
             assert_eq!(take(&size), expected);
         }
+    }
+
+    /// The number of keys of this size in a batch, after many batches that were all too slow.
+    fn keys_when_always_slow(key_bytes: u64) -> usize {
+        let mut size = BatchSize::new(100, 1 << 20, TIME);
+        let take = |size: &BatchSize| size.take(std::iter::repeat(key_bytes));
+        for _ in 0..30 {
+            let keys = take(&size);
+            size.adjust(keys, keys as u64 * key_bytes, 4 * TIME);
+        }
+        take(&size)
+    }
+
+    #[test]
+    fn distant_or_busy_servers_only_get_single_keys_if_these_are_large() {
+        assert_eq!([100, 1000, 4000, 20_000].map(keys_when_always_slow), [16, 16, 4, 1]);
     }
 
     #[test]
