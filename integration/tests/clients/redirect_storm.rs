@@ -18,9 +18,16 @@ const PIPELINE: u64 = 50;
 /// The least time between two queries of the proxy.
 const QUERY_PERIOD_MIN: Duration = Duration::from_millis(500);
 
-/// How often the proxy has queried the slots of the cluster.
-fn queries(cluster: &RedisCluster) -> u64 {
-    cluster.nodes().map(|node| node.calls("cluster|shards") + node.calls("cluster|slots")).sum()
+/// How often the proxy has asked each node for the slots. One query asks each node at most once: it continues
+/// with the next node if one is slow or lags behind.
+fn questions(cluster: &RedisCluster) -> Vec<u64> {
+    cluster.nodes().map(|node| node.calls("cluster|slots")).collect()
+}
+
+/// The highest number of questions that a node has received since it had the count in `before`.
+fn queries_since(cluster: &RedisCluster, before: &[u64]) -> u64 {
+    let counts = questions(cluster).into_iter().zip(before);
+    counts.map(|(now, before)| now - before).max().expect("the cluster has nodes")
 }
 
 fn redirections(node: &RedisServer) -> u64 {
@@ -74,7 +81,7 @@ mod slow {
                 scope.spawn(move || send_requests(connection, client, is_over, replies));
             }
             wait_replies(1000);
-            let (time, before) = (Deadline::after(DEADLINE), queries(&cluster));
+            let (time, before) = (Deadline::after(DEADLINE), questions(&cluster));
             cluster.assign_slots(0..4096, 1);
             cluster.assign_slots(5461..9557, 2);
             for (slot, owner) in [(0, 1), (4095, 1), (5461, 2), (9556, 2)] {
@@ -85,7 +92,7 @@ mod slow {
                 });
             }
             wait_replies(10_000);
-            let queries = queries(&cluster) - before;
+            let queries = queries_since(&cluster, &before);
             // The first and the last period are only partly within this time.
             let periods = time.elapsed().as_millis() / QUERY_PERIOD_MIN.as_millis() + 2;
             is_over.store(true, Ordering::Relaxed);
