@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-/// The number of keys in the first batch. Smaller batches are only bounded in bytes.
+/// The number of keys in the first batch. A slow MIGRATE does not lower the number below this: only the
+/// limit of bytes makes a batch smaller.
 const KEYS_MIN: usize = 16;
 
 /// A batch of this size blocks its source hardly longer than a single small key does.
