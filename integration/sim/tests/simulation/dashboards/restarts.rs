@@ -53,6 +53,13 @@ pub(super) struct Record {
     pending: Cell<usize>,
 }
 
+/// An order that a problem offers, and the primary that the group has at that time.
+#[derive(Debug, PartialEq)]
+struct Remedy {
+    order: Order,
+    primary: String,
+}
+
 /// What a dashboard could do at one time.
 struct Sample {
     ms: u64,
@@ -203,21 +210,25 @@ impl Site {
     }
 
     /// Executes remedies until all groups are correct. Each server may need one.
+    ///
+    /// No order may be needed twice for the same primary. But if the operator lets a server follow the
+    /// primary and then promotes another copy, that server is kept again and needs a second order.
     pub(super) async fn repair_groups(self: &Rc<Self>) {
         for group in 1..=GROUPS {
             let mut executed = Vec::new();
             while let Some(defect) = self.await_repair(group).await {
                 let overview = operator::leader(self).await.map(|(_, overview)| overview);
                 let remedy = overview.as_ref().and_then(|overview| remedy_of(overview, group));
-                let is_new = |order: &Order| executed.len() < SERVERS && !executed.contains(order);
-                let Some(order) = remedy.filter(is_new) else {
+                let is_new =
+                    |remedy: &Remedy| executed.len() < SERVERS && !executed.contains(remedy);
+                let Some(remedy) = remedy.filter(is_new) else {
                     let problems = overview.map(|overview| overview.problems);
                     let what =
                         format_args!("group {group}: {defect}, after {executed:?}: {problems:?}");
                     return self.stage.world.violate("repair", what);
                 };
-                self.execute_remedy(&order).await;
-                executed.push(order);
+                self.execute_remedy(&remedy.order).await;
+                executed.push(remedy);
             }
         }
     }
@@ -348,10 +359,11 @@ impl Site {
 }
 
 /// The first remedy for a group, or the first choice of a problem that has none.
-fn remedy_of(overview: &ProductOverview, group: u16) -> Option<Order> {
+fn remedy_of(overview: &ProductOverview, group: u16) -> Option<Remedy> {
     let problems = overview.problems.iter().filter(|one| one.group == Some(group));
     let mut problems = problems.filter(|one| !one.is_warning && one.kind != LOST_DATA);
-    problems.find_map(|problem| {
-        Some(problem.remedy.as_ref().or(problem.choices.first())?.order.clone())
-    })
+    let offered =
+        problems.find_map(|problem| problem.remedy.as_ref().or(problem.choices.first()))?;
+    let primary = overview.product.group(group)?.servers.first()?.addr.clone();
+    Some(Remedy { order: offered.order.clone(), primary })
 }

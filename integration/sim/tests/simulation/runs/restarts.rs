@@ -36,6 +36,13 @@ fn no_key_is_lost_if_a_source_restarts_while_its_copy_begins() {
 mod slow {
     use super::*;
 
+    /// The operator lets a server follow the primary, and then promotes a third one.
+    #[test]
+    fn a_group_is_repaired_after_choices_for_different_copies() {
+        dashboards::run(500_035, Faults::Restarts(FailoverMode::On), None).expect_clean();
+        dashboards::run(500_049, Faults::Restarts(FailoverMode::Advise), None).expect_clean();
+    }
+
     #[test]
     fn a_replica_that_follows_a_primary_without_its_data_is_detected() {
         expect_needed(Rule::IgnoredParking, Scenario::EmptyPrimary(FailoverMode::Advise), "copies");
