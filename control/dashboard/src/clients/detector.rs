@@ -65,6 +65,11 @@ impl Detector {
         if suspects.is_empty() { CALM_PAUSE } else { ALARMED_PAUSE }
     }
 
+    /// Waits for the end of a round that an earlier detector is still running.
+    pub(crate) async fn await_earlier_round(&self) {
+        drop(self.turn.lock().await);
+    }
+
     /// The silence of a suspect.
     pub(crate) fn silence(&self, addr: &str) -> Option<Silence> {
         self.suspects.borrow().get(addr).cloned()

@@ -104,13 +104,22 @@ impl Failover {
                 sleep(DASHBOARDS_PERIOD).await;
             }
         });
+        // INVARIANT F-23. The round that began before this term may already show a dead primary.
+        self.detector.await_earlier_round().await;
+        self.compare_soon_if_dead(&control.read(watched));
         loop {
             let primaries = control.read(watched);
             let pause = self.detector.round(&primaries, self.observers()).await;
-            if primaries.iter().any(|addr| self.dead_for(addr).is_some()) {
-                control.servers.answered.notify_waiters();
-            }
+            self.compare_soon_if_dead(&primaries);
             sleep(pause).await;
+        }
+    }
+
+    /// Wakes the loop that compares the groups if one of these primaries is dead. That loop would otherwise
+    /// wait for the next answer of a server.
+    fn compare_soon_if_dead(&self, primaries: &[String]) {
+        if primaries.iter().any(|addr| self.dead_for(addr).is_some()) {
+            self.control.servers.answered.notify_waiters();
         }
     }
 

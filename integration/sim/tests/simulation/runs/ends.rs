@@ -12,6 +12,12 @@ fn the_timers_of_a_lost_machine_run_side_by_side() {
     }
 }
 
+/// The round of questions that shows the death begins before the election, and ends after it.
+#[test]
+fn a_new_leader_acts_on_the_round_that_it_has_begun_as_a_standby() {
+    run_ended(500_094, EndFault::LostMachine(EndFault::SERVERS[0]), None).expect_clean();
+}
+
 #[test]
 fn a_primary_that_may_live_or_save_a_write_stays() {
     for fault in [EndFault::Rejection, EndFault::QuickRestart] {
