@@ -227,7 +227,12 @@ pub(crate) async fn delete(work: &Work) -> Result<Option<MoveEvent>, StepError> 
         let others = work.slots.iter().filter(|slot| !served.contains(&slot.number()));
         let (in_other_moves, unused): (Vec<_>, Vec<_>) =
             others.partition(|slot| locked.contains(&slot.number()) || moving.contains(*slot));
-        leftovers.delete(&SlotSet::of(unused)).await?;
+        let unused = SlotSet::of(unused);
+        if is_discarding {
+            leftovers.discard(&unused).await?;
+        } else {
+            leftovers.delete(&unused).await?;
+        }
         if !in_other_moves.is_empty() {
             note_stray_keys(
                 work,

@@ -93,12 +93,21 @@ impl Leftovers {
     /// # Errors
     /// A server does not answer or refuses a request, or another driver has ended the deletion.
     pub async fn delete(mut self, slots: &SlotSet) -> Result<(), TransferError> {
+        // Keys that were copied again just before the switch may not be on the owner's disk yet.
+        await_fsync(&mut self.owner).await?;
+        self.discard(slots).await
+    }
+
+    /// Like [`Self::delete`], for a copy whose slots have not switched. Their owner has received no
+    /// keys, so nothing waits for its disk.
+    ///
+    /// # Errors
+    /// Those of [`Self::delete`].
+    pub async fn discard(mut self, slots: &SlotSet) -> Result<(), TransferError> {
         debug_assert!(
             slots.iter().all(|slot| self.transfer.request.slots.contains(slot)),
             "`connect` has only ended the writers of the transfer's slots"
         );
-        // Keys that were copied again just before the switch may not be on the owner's disk yet.
-        await_fsync(&mut self.owner).await?;
         // Before Redis 5, SCAN can miss keys if the table shrinks, which the deletions cause. Such
         // a server is scanned again until a scan finds nothing.
         let is_exact = ServerVersion::of(&mut self.conn).await?.redis >= (5, 0);
