@@ -190,8 +190,9 @@ impl SlotCopy {
         loop {
             self.follow().await?;
             let reason = self.follower.awaited_replica().await?;
-            self.waits(reason.as_deref());
             let is_on_disks = self.is_snapshot_on_disks().await?;
+            let reason = reason.or_else(|| self.paused_fsync());
+            self.waits(reason.as_deref());
             if reason.is_some() || !is_on_disks {
                 // Keys that keep changing are read again and again while the copy waits for a
                 // replica or a disk. That must not use up their limit of reads, because they are
@@ -215,6 +216,17 @@ impl SlotCopy {
             is_on_all &= target.fsync.poll(&mut target.conn).await?;
         }
         Ok(is_on_all)
+    }
+
+    /// The reason for the status if a target has paused its fsync, which can last for minutes.
+    fn paused_fsync(&self) -> Option<String> {
+        let targets = &self.follower.replay.targets;
+        let paused = targets.iter().find(|target| target.fsync.is_paused())?;
+        Some(format!(
+            "{} saves a file and has `no-appendfsync-on-rewrite yes`, so the slots switch when it \
+             has finished",
+            paused.conn.addr()
+        ))
     }
 
     /// Compares the names of all keys, and the first time also the values that the options demand.

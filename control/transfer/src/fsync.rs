@@ -125,6 +125,11 @@ impl FsyncWait {
         Ok(self.is_over)
     }
 
+    /// Whether the last poll has found that the server makes no fsync until a child process ends.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.settings.is_some_and(FsyncSettings::delay_writes) && self.begun.is_none()
+    }
+
     fn note(&mut self, activity: Activity, now: Instant) {
         if activity == Activity::Paused {
             self.begun = None;

@@ -3,7 +3,7 @@
 use integration::moves::{check_keys, keys, wait_state, write_keys};
 use integration::wait::{DEADLINE, wait_until};
 use integration::{KeywayProxy, RedisServer};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::slot_copies::{Copying, run};
 
@@ -21,6 +21,14 @@ fn restart_after_power_failure(server: &mut RedisServer) {
     wait_until("the server has loaded its file", DEADLINE, || {
         (server.info("persistence", "loading").as_deref() == Some("0")).then_some(()).ok_or(())
     });
+}
+
+/// Keeps a server with some keys from synchronizing its file, until FLUSHALL ends its child process.
+fn pause_fsync(server: &RedisServer) {
+    // The snapshot takes a second for each key.
+    let settings = ["no-appendfsync-on-rewrite yes", "rdb-key-save-delay 1000000"];
+    run(&mut server.client(), settings.map(|setting| format!("CONFIG SET {setting}")));
+    run(&mut server.client(), ["BGSAVE"]);
 }
 
 #[test]
@@ -69,12 +77,7 @@ fn a_change_of_rules_needs_a_confirmation_while_its_target_pauses_its_fsync() {
     let home = tempfile::TempDir::new().unwrap();
     let proxy = KeywayProxy::options().over(&servers).state_home(home.path()).start();
     run(&mut proxy.client(), (0..KEYS).map(|number| format!("SET job:{number} old")));
-    for server in &servers {
-        // The snapshot takes a second for each key.
-        let settings = ["no-appendfsync-on-rewrite yes", "rdb-key-save-delay 1000000"];
-        run(&mut server.client(), settings.map(|setting| format!("CONFIG SET {setting}")));
-        run(&mut server.client(), ["BGSAVE"]);
-    }
+    servers.iter().for_each(pause_fsync);
     let mut command = std::process::Command::new(integration::proxy::program());
     command.args(["admin", "--proxy", &proxy.admin_addr().to_string()]);
     let output = command.args(["placement", "add", "@join:job:*"]).output().unwrap();
@@ -82,6 +85,29 @@ fn a_change_of_rules_needs_a_confirmation_while_its_target_pauses_its_fsync() {
     assert!(refusal.contains("will wait until it has finished"), "{refusal}");
     // This also ends the child processes.
     for server in &servers {
+        run(&mut server.client(), ["FLUSHALL"]);
+    }
+}
+
+#[test]
+fn a_copy_names_a_paused_fsync_and_its_cancel_waits_for_no_disk() {
+    let (source, target) = (server(), server());
+    let scene = Copying::start(&source);
+    write_keys(&mut scene.client(), KEYS, BYTES);
+    // The slot of these keys does not move, so they only prolong the snapshot.
+    run(&mut target.client(), (0..KEYS).map(|number| format!("SET {{x}}{number} other")));
+    pause_fsync(&target);
+    let id = scene.order(&target, "0-511", json!({}));
+    let names_the_pause =
+        |report: &Value| report.to_string().contains("`no-appendfsync-on-rewrite yes`");
+    scene.work_until(id, names_the_pause, || ());
+    assert!(keys(&target) > KEYS as u64);
+
+    pause_fsync(&source);
+    scene.control(id, "cancel");
+    wait_state(&mut scene.admin(), id, "cancelled");
+    assert_eq!((keys(&source), keys(&target)), (KEYS as u64, KEYS as u64));
+    for server in [&source, &target] {
         run(&mut server.client(), ["FLUSHALL"]);
     }
 }
