@@ -171,9 +171,9 @@ pub(crate) struct HealthArgs {
     /// This machine must have a proxy. A proxy that has stopped in order is not listed any more
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     pub(crate) with: Vec<crate::setup::Host>,
-    /// The keys must also fit into the servers with one group fewer
-    #[arg(long)]
-    pub(crate) spare_group: bool,
+    /// The keys must also fit into this number of groups
+    #[arg(long, value_name = "GROUPS")]
+    pub(crate) room_in: Option<std::num::NonZeroU64>,
     /// Wait so long for that
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     pub(crate) wait: u32,

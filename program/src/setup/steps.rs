@@ -155,7 +155,8 @@ impl<'s> Steps<'s> {
         // The keys move last, when the machine has already lost its proxy and its member of etcd.
         // The servers of a cache evict keys instead of refusing them.
         if task.remove.is_some() && !site.is_cache {
-            let check = self.check(None) + " --spare-group";
+            // Each machine has the primary of one group.
+            let check = format!("{} --room-in {}", self.check(None), site.hosts().count());
             self.add("Check that the other machines have room for the keys", []).check =
                 Some(check);
         }

@@ -5,6 +5,7 @@
 //!
 //! Bounds: the time of `--wait`, and the limits of one request.
 
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use admin_api::problems::ProblemKind;
@@ -100,8 +101,8 @@ impl Check<'_> {
         if !report.moving_slots().is_empty() {
             obstacles.push("slots are moving".to_owned());
         }
-        if self.args.spare_group {
-            obstacles.extend(self.lack_of_room());
+        if let Some(groups) = self.args.room_in {
+            obstacles.extend(self.lack_of_room(groups));
         }
         obstacles
     }
@@ -127,13 +128,12 @@ impl Check<'_> {
         obstacles
     }
 
-    /// Names a remaining server that is too small for its share of the keys, if there is one group fewer.
-    fn lack_of_room(&self) -> Option<String> {
+    /// Names a remaining server that is too small for its share of the keys, if so many groups remain.
+    fn lack_of_room(&self, remaining_groups: NonZeroU64) -> Option<String> {
         let groups =
             Vec::from_iter(self.report.groups.iter().filter(|group| !group.slots.is_empty()));
         let primaries = groups.iter().filter_map(|group| group.servers.first());
         let total: u64 = primaries.map(|primary| primary.memory).sum();
-        let remaining_groups = (groups.len() as u64).saturating_sub(1).max(1);
         let share = total / remaining_groups;
         let is_too_small = |server: &&ServerReport| {
             server.memory_max != 0 && server.memory_max < share && !self.is_excepted(&server.addr)
@@ -191,8 +191,7 @@ mod tests {
 
     fn obstacles(report: &ProductReport, except: &[&str]) -> usize {
         let except = except.iter().map(|host| host.parse().unwrap()).collect();
-        let args =
-            HealthArgs { except, with: vec!["a".parse().unwrap()], spare_group: false, wait: 0 };
+        let args = HealthArgs { except, with: vec!["a".parse().unwrap()], room_in: None, wait: 0 };
         Check { report, args: &args }.obstacles().len()
     }
 
@@ -226,18 +225,20 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_only_spare_if_the_others_have_room_for_its_keys() {
+    fn the_remaining_groups_must_have_room_for_all_keys() {
         let mut report = healthy();
         report.groups[0].slots = admin_api::SlotSet::of(vec![routing::slot_of(b"key")]);
         report.groups[0].servers[0].memory = 60 << 20;
         report.groups = vec![report.groups[0].clone(); 4];
-        let args = HealthArgs { except: Vec::new(), with: Vec::new(), spare_group: true, wait: 0 };
-        let mut obstacles_with = |megabytes: u64| {
+        let mut obstacles_with = |groups: u64, megabytes: u64| {
+            let room_in = NonZeroU64::new(groups);
+            let args = HealthArgs { except: Vec::new(), with: Vec::new(), room_in, wait: 0 };
             report.groups[2].servers[1].memory_max = megabytes << 20;
             Check { report: &report, args: &args }.obstacles().concat()
         };
-        assert_eq!(obstacles_with(0) + &obstacles_with(80), "");
-        assert!(obstacles_with(79).starts_with("each of 3 groups would need 80 MB"));
+        assert_eq!(obstacles_with(3, 0) + &obstacles_with(3, 80), "");
+        assert!(obstacles_with(3, 79).starts_with("each of 3 groups would need 80 MB"));
+        assert_eq!(obstacles_with(4, 60), "", "the group that leaves has no slots yet");
     }
 
     #[test]

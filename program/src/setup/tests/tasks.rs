@@ -23,7 +23,7 @@ fn settings(scene: &Scene, name: &str) -> toml::Table {
 fn a_removed_member_of_etcd_has_a_successor_before_its_keys_move() {
     let scene = Scene::new("a b c d");
     let steps = scene.run("--remove b").unwrap();
-    assert!(steps.find("--except b --spare-group").unwrap() < steps.find("on_machine").unwrap());
+    assert!(steps.find("--except b --room-in 3").unwrap() < steps.find("on_machine").unwrap());
     assert_eq!(
         commands(&steps),
         [
