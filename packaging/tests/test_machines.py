@@ -125,7 +125,10 @@ class Tasks(SiteCase):
     def add(self):
         self.boot(4)
         debian.offer_updates(self.machines.dir / self.host(4))
+        run("cp", "--archive", self.site, self.dir / "outdated")
         self.upkeep("Add a machine")
+        refusal = self.machines.shell(f"! outdated/on_machine {self.host(1)} install 2>&1")
+        self.assertIn("another copy of the directory", refusal)
 
     def add_balancer(self):
         self.boot(11)

@@ -178,13 +178,21 @@ impl<'s> Steps<'s> {
         // majority if the installation of another machine disturbed a second one.
         let mut hosts: Vec<&Host> = site.hosts().collect();
         hosts.sort_by_key(|host| (!joins(host), !is_new(host)));
+        let mut unchanged = Vec::new();
         for host in hosts {
             if joins(host) {
                 let commands = [on_machine(host, "join-etcd"), on_machine(host, "install")];
                 self.add_for(host, "Install", commands).duty = Some(Duty::JoinEtcd(host.clone()));
             } else if installs_all || self.update.changes(&format!("{host}/")) {
                 self.add_for(host, "Install", [on_machine(host, "install")]);
+            } else {
+                unchanged.push(host);
             }
+        }
+        // A copy of the directory with other machines would change secrets on only a part of the site.
+        if !before.hosts().eq(site.hosts()) && !unchanged.is_empty() {
+            let commands = unchanged.iter().map(|host| on_machine(host, "note-revision"));
+            self.add("Let the other machines refuse older copies of this directory", commands);
         }
         if leaving.is_empty() && (installs_all || self.update.changes(BALANCER_FOLDER)) {
             self.install_balancers();

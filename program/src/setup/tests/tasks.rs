@@ -206,6 +206,17 @@ fn the_directory_lists_each_revision_that_a_machine_may_have() {
 }
 
 #[test]
+fn each_machine_notes_a_revision_with_other_machines() {
+    let scene = Scene::new("a b c");
+    for line in ["d", "e --replace d", "--remove e"] {
+        let steps = scene.run(line).unwrap();
+        for command in ["a note-revision", "b note-revision", "c note-revision"] {
+            assert!(commands(&steps).contains(&command), "{line}: {steps}");
+        }
+    }
+}
+
+#[test]
 fn a_load_balancer_only_leaves_the_certificates_with_a_warning() {
     let scene = Scene::new("a b c --balancer one");
     let warning = "lock out applications that connect to one";
