@@ -10,18 +10,22 @@ use integration::wait::{DEADLINE, wait_until};
 use integration::{KeywayProxy, RawClient, RedisServer, TwoGroups};
 
 /// 300 reads of a key on the first server, 200 writes of one on the second, and others.
+///
+/// They are one pipeline. One by one, a busy machine could spread them over more time than the rates cover.
 fn use_keys(client: &mut RawClient) -> [String; 2] {
     let [read, written] = [Group::One.key("read"), Group::Two.key("written")];
-    client.text(&["SET", &read, &"v".repeat(1000)]);
+    let mut requests = vec![encode(&["SET", &read, &"v".repeat(1000)])];
     for number in 0..300 {
-        client.text(&["GET", &read]);
+        requests.push(encode(&["GET", &read]));
         if number < 200 {
-            client.text(&["INCR", &written]);
+            requests.push(encode(&["INCR", &written]));
         }
         if number % 10 == 0 {
-            client.text(&["MGET", &read, &written, &format!("other:{number}")]);
+            requests.push(encode(&["MGET", &read, &written, &format!("other:{number}")]));
         }
     }
+    client.send(requests.concat());
+    client.read_replies(requests.len());
     [read, written]
 }
 
