@@ -201,25 +201,38 @@ fn no_slot_migrates_from_a_primary_that_has_lost_its_keys() {
 mod smoke {
     use super::*;
 
+    /// Restarts with this disk after each delay.
+    fn restarts_with(disk: Disk) -> Vec<Case> {
+        let mut all = Vec::new();
+        for delay in DELAYS_MS {
+            let name = format!("{disk:?} after {delay} ms");
+            all.push(Case::new(&name, move |group| loses_no_key(group, 0, disk, delay)));
+        }
+        for delay in SECOND_DELAYS_MS {
+            let name = format!("{disk:?} after {delay} ms, within the pause");
+            all.push(Case::new(&name, move |group| {
+                loses_no_key_within_the_pause(group, disk, delay);
+            }));
+        }
+        all
+    }
+
+    /// Each product has a few cases. An unoptimized dashboard would need a whole core for all their failovers,
+    /// and on a busy machine it could not park the replicas in time.
     #[test]
     fn no_key_is_lost_whenever_a_primary_restarts() {
-        let mut all = Vec::new();
-        for disk in [Disk::Empty, Disk::OldSnapshot] {
-            for delay in DELAYS_MS {
-                let name = format!("{disk:?} after {delay} ms");
-                all.push(Case::new(&name, move |group| loses_no_key(group, 0, disk, delay)));
-            }
-            for delay in SECOND_DELAYS_MS {
-                let name = format!("{disk:?} after {delay} ms, within the pause");
-                all.push(Case::new(&name, move |group| {
-                    loses_no_key_within_the_pause(group, disk, delay);
-                }));
-            }
-        }
+        const CASES_PER_PRODUCT: usize = 5;
         let complete =
             Case::new("with all data", |group| loses_no_key(group, 0, Disk::AppendOnlyFile, 0));
-        all.push(complete.option("appendonly", "yes"));
-        cases::run(&[], all);
+        let mut all = vec![complete.option("appendonly", "yes")];
+        all.extend(restarts_with(Disk::Empty));
+        all.extend(restarts_with(Disk::OldSnapshot));
+        std::thread::scope(|scope| {
+            while !all.is_empty() {
+                let part = all.split_off(all.len().saturating_sub(CASES_PER_PRODUCT));
+                scope.spawn(|| cases::run(&[], part));
+            }
+        });
     }
 
     #[test]
