@@ -50,13 +50,15 @@ pub(crate) struct TlsStream<T> {
     tls: Connection,
     /// Encrypted bytes for which the last reader had no room.
     unread: Vec<u8>,
+    /// The error of a record, until the reader has taken the bytes of all earlier records.
+    read_error: Option<io::Error>,
     /// The last byte of the last write has not been reported.
     owes_byte: bool,
 }
 
 impl<T> TlsStream<T> {
     pub(super) fn new(io: T, tls: Connection) -> Self {
-        Self { io, tls, unread: Vec::new(), owes_byte: false }
+        Self { io, tls, unread: Vec::new(), read_error: None, owes_byte: false }
     }
 
     /// Continues with another form of the same socket.
@@ -68,6 +70,7 @@ impl<T> TlsStream<T> {
             io: change(self.io)?,
             tls: self.tls,
             unread: self.unread,
+            read_error: self.read_error,
             owes_byte: self.owes_byte,
         })
     }
@@ -103,13 +106,18 @@ impl<T> TlsStream<T> {
     }
 
     /// Decrypts bytes into the buffer, and keeps those that do not fit.
-    fn decrypt(&mut self, mut bytes: &[u8], buffer: &mut ReadBuf<'_>) -> io::Result<()> {
+    ///
+    /// An invalid record does not discard the valid ones before it. Redis 8 sends one after a complete
+    /// snapshot: a child process writes the snapshot, and the parent then closes with its outdated TLS state.
+    fn decrypt(&mut self, mut bytes: &[u8], buffer: &mut ReadBuf<'_>) {
         while !bytes.is_empty() && buffer.remaining() > 0 {
-            self.decrypt_some(&mut bytes)?;
+            if let Err(error) = self.decrypt_some(&mut bytes) {
+                self.read_error = Some(error);
+                return;
+            }
             self.take_plain(buffer);
         }
         self.unread = bytes.to_vec();
-        Ok(())
     }
 }
 
@@ -178,7 +186,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for TlsStream<T> {
         while this.take_plain(buffer) && buffer.remaining() > 0 {
             if !this.unread.is_empty() {
                 let unread = std::mem::take(&mut this.unread);
-                this.decrypt(&unread, buffer)?;
+                this.decrypt(&unread, buffer);
                 continue;
             }
             // Some bytes are decrypted. They are returned now, because a pending read would hide
@@ -186,13 +194,16 @@ impl<T: AsyncRead + Unpin> AsyncRead for TlsStream<T> {
             if buffer.remaining() < room {
                 break;
             }
+            if let Some(error) = this.read_error.take() {
+                return Poll::Ready(Err(error));
+            }
             let mut space = [MaybeUninit::uninit(); READ_BYTES];
             let mut encrypted = ReadBuf::uninit(&mut space);
             ready!(Pin::new(&mut this.io).poll_read(cx, &mut encrypted))?;
             if encrypted.filled().is_empty() {
                 break;
             }
-            this.decrypt(encrypted.filled(), buffer)?;
+            this.decrypt(encrypted.filled(), buffer);
         }
         Poll::Ready(Ok(()))
     }

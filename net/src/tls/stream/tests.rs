@@ -84,6 +84,28 @@ async fn all_bytes_arrive_without_a_flush() {
 }
 
 #[tokio::test]
+async fn the_bytes_before_an_invalid_record_arrive_before_its_error() {
+    let invalid_record = [&[0x17, 3, 3, 0, 19][..], &[0; 19]].concat();
+    for (sent, read_size) in
+        [(0, 100), (10, 1), (10, 10), (10, 100), (40_000, 999), (40_000, 1 << 16)]
+    {
+        let [mut near, mut far] = pair(1 << 20).await;
+        near.write_all(&vec![1; sent]).await.unwrap();
+        near.io.write_all(&invalid_record).await.unwrap();
+        let (mut buffer, mut received) = (vec![0; read_size], 0);
+        let error = loop {
+            match far.read(&mut buffer).await {
+                Ok(0) => panic!("an invalid record is no ordinary end"),
+                Ok(count) => received += count,
+                Err(error) => break error,
+            }
+        };
+        assert_eq!(received, sent, "with reads of {read_size} bytes");
+        assert_eq!(error.to_string(), "TLS: cannot decrypt peer's message");
+    }
+}
+
+#[tokio::test]
 async fn a_peer_never_has_more_than_was_reported_as_written() {
     let [mut near, mut far] = pair(20_000).await;
     let mut cx = Context::from_waker(Waker::noop());
