@@ -154,6 +154,26 @@ fn a_write_that_a_full_primary_cannot_confirm_does_not_disconnect_its_client() {
     assert!(reply.starts_with('-') && reply.contains("executed"), "{reply}");
 }
 
+/// Redis 8 sends a record that does not decrypt after each snapshot. It is read together with the end of the
+/// snapshot if the backup is slower than the server, as with large data.
+#[test]
+fn redis_8_is_saved_through_tls() {
+    let scene = Scene::start(&[("BACKEND_TLS", "true")]);
+    let options = RedisServer::options().redis8().tls(&scene.own);
+    let server = options.option("enable-debug-command", "yes").start();
+    server.client().command(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
+    let _proxy = scene.proxy("backend_tls = true");
+    scene.admin(&format!("group add {}", server.addr())).expect("it is added");
+    assert_eq!(server.client().text(&["DEBUG", "POPULATE", "100000"]), "+OK\r\n");
+
+    let line = format!("admin --dashboard {} keys save backup", scene.dashboard.addr());
+    let mut save = command(scene.authority.dir());
+    save.args(line.split(' ')).args(scene.own.flags());
+    save.env("KEYWAY_DASHBOARD_BACKEND_TLS", "true").envs(scene.own.variables("backend_tls"));
+    let text = run(&mut save).expect("it is saved");
+    assert!(text.contains("100000 keys"), "{text}");
+}
+
 #[test]
 fn https_requires_valid_certificates() {
     let scene = Scene::start(&[]);
