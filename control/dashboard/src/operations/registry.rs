@@ -122,6 +122,8 @@ impl ProxyRegistry {
                 // During a hot restart, the old process still answers some requests, and refuses
                 // the start. That needs no warning: a later round reaches the new one.
                 Err(error) if error.is_proxy_closed() => {}
+                // The proxy was removed after its answer, so nobody wants it to start any more.
+                Err(_) if known_proxy(control, &proxy.token).is_err() => {}
                 Err(error) => {
                     warn!(
                         control.log,
