@@ -166,11 +166,9 @@ fn redis_8_is_saved_through_tls() {
     scene.admin(&format!("group add {}", server.addr())).expect("it is added");
     assert_eq!(server.client().text(&["DEBUG", "POPULATE", "100000"]), "+OK\r\n");
 
-    let line = format!("admin --dashboard {} keys save backup", scene.dashboard.addr());
-    let mut save = command(scene.authority.dir());
-    save.args(line.split(' ')).args(scene.own.flags());
-    save.env("KEYWAY_DASHBOARD_BACKEND_TLS", "true").envs(scene.own.variables("backend_tls"));
-    let text = run(&mut save).expect("it is saved");
+    let access = format!("backend_tls = true\n{}", scene.own.settings("backend_tls"));
+    std::fs::write(scene.authority.dir().join("access.toml"), access).expect("write the file");
+    let text = scene.admin("--config access.toml keys save backup").expect("it is saved");
     assert!(text.contains("100000 keys"), "{text}");
 }
 
