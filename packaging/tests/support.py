@@ -56,9 +56,9 @@ def free_port():
         return listener.getsockname()[1]
 
 
-def client(host="127.0.0.1", **options):
-    """A client that repeats nothing, and has neither a time limit nor keepalive probes."""
-    return redis.Redis(host, retry=Retry(NoBackoff(), 0), socket_timeout=None, socket_keepalive=False, **options)
+def client(host="127.0.0.1", socket_timeout=None, **options):
+    """A client that repeats nothing, sends no keepalive probes, and has no time limit unless it gets one."""
+    return redis.Redis(host, retry=Retry(NoBackoff(), 0), socket_timeout=socket_timeout, socket_keepalive=False, **options)
 
 
 class Writer:

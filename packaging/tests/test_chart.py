@@ -252,7 +252,8 @@ class Release(Case):
         passwords["users"] = "user default off\nuser shop on >secret ~* &* +@all\n"
         secrets = {"passwords": passwords, "certificate": self.certificate()}
         tls = {"ssl": True, "ssl_ca_certs": str(self.dir / "ca.crt"), "ssl_check_hostname": False}
-        self.install(values, secrets, username="shop", password="secret", **tls)
+        # The time limit of the manual: nothing else ends a request to a proxy on the lost node.
+        self.install(values, secrets, username="shop", password="secret", socket_timeout=15, **tls)
         self.assertEqual(self.cluster.product()["warnings"], [])
         self.check_metrics(values)
         self.cluster.admin("durability", "on")
