@@ -161,7 +161,9 @@ fn event(before: &Lineage, after: &Lineage) -> Option<String> {
     {
         return Some(loss.to_string());
     }
-    if after.impostor.is_some() && after.impostor != before.impostor {
+    if let Some(impostor) = &after.impostor
+        && before.impostor.as_ref().is_none_or(|known| known.run_id != impostor.run_id)
+    {
         return Some(format!("the primary {addr} has returned without data that a replica has"));
     }
     let has_restarted =

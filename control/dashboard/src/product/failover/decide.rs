@@ -114,11 +114,11 @@ impl Comparing<'_> {
     /// Whether clients may have got acknowledgements from a process that lacks earlier writes.
     fn may_have_new_writes(&self, primary: &PrimaryState) -> bool {
         let Some(state) = self.state(self.addr) else { return false };
+        let has_own_writes = state.link.is_none() && state.possible_writes != Some(0);
         *primary == PrimaryState::Lost
             && self.situation.members.is_none()
-            && state.link.is_none()
             && state.keys > 0
-            && state.possible_writes != Some(0)
+            && (has_own_writes || self.has_run_between(self.addr))
     }
 
     /// Why no replica takes over by itself. `None`: the candidate may take over.

@@ -138,8 +138,21 @@ impl KnownServer {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Impostor {
     pub(crate) run_id: String,
-    /// When it was found, in seconds since 1970.
+    /// When it was found, or the first impostor before it that may have written. In seconds since 1970.
     pub(crate) time: u64,
+    /// The process was only seen parked, and without a write. So it leaves its file as it has found it.
+    #[serde(default)]
+    pub(crate) is_idle: bool,
+    /// An earlier process that no leader has accepted may have added to the file that this one has loaded.
+    #[serde(default)]
+    pub(crate) has_earlier_writer: bool,
+}
+
+impl Impostor {
+    /// Whether the file that a process has loaded may have the writes of an impostor.
+    pub(crate) fn may_have_written_before(&self, run_id: &str) -> bool {
+        self.has_earlier_writer || (self.run_id != run_id && !self.is_idle)
+    }
 }
 
 /// The server that a promotion makes the primary.

@@ -43,6 +43,12 @@ mod slow {
         dashboards::run(500_049, Faults::Restarts(FailoverMode::Advise), None).expect_clean();
     }
 
+    /// Clients fill the old file of a restarted primary. Then it restarts again, and the leader changes.
+    #[test]
+    fn a_replica_keeps_its_data_through_two_restarts_of_a_primary_with_an_old_file() {
+        dashboards::run(500_066, Faults::Restarts(FailoverMode::Advise), None).expect_clean();
+    }
+
     #[test]
     fn a_replica_that_follows_a_primary_without_its_data_is_detected() {
         expect_needed(Rule::IgnoredParking, Scenario::EmptyPrimary(FailoverMode::Advise), "copies");

@@ -102,7 +102,7 @@ impl Comparing<'_> {
     }
 
     /// Whether an earlier comparison has found that this process lacks data.
-    pub(super) fn is_rejected(&self, state: &ServerState) -> bool {
+    pub(crate) fn is_rejected(&self, state: &ServerState) -> bool {
         self.lineage().impostor.as_ref().is_some_and(|impostor| impostor.run_id == state.run_id)
     }
 

@@ -9,7 +9,7 @@ use crate::product::failover::lineage::{
     BeforeRestart, Impostor, KnownServer, RestartLoss, Standing,
 };
 use crate::product::failover::order::Proof;
-use crate::product::server_state::{Position, ServerState};
+use crate::product::server_state::{PARKED, Position, ServerState};
 
 impl Comparing<'_> {
     /// Notes a finding about the process that answers at the address of the primary.
@@ -18,6 +18,12 @@ impl Comparing<'_> {
         state: &ServerState,
         finding: PrimaryFinding,
     ) -> PrimaryState {
+        let is_idle = self.is_idle(state);
+        if let Some(impostor) = &mut self.lineage.impostor
+            && impostor.run_id == state.run_id
+        {
+            impostor.is_idle &= is_idle;
+        }
         match finding {
             PrimaryFinding::Unchanged => self.serve(state),
             PrimaryFinding::Undecided => PrimaryState::Undecided,
@@ -29,11 +35,28 @@ impl Comparing<'_> {
     }
 
     fn reject(&mut self, state: &ServerState) -> PrimaryState {
-        if self.lineage.impostor.as_ref().is_none_or(|known| known.run_id != state.run_id) {
-            self.lineage.impostor =
-                Some(Impostor { run_id: state.run_id.clone(), time: self.situation.now });
+        if self.is_rejected(state) {
+            return PrimaryState::Lost;
         }
+        // A restart does not undo the writes of the previous impostor, so the new record keeps what
+        // is known of them.
+        let previous = self.lineage.impostor.as_ref();
+        let writer = previous.filter(|previous| previous.may_have_written_before(&state.run_id));
+        self.lineage.impostor = Some(Impostor {
+            run_id: state.run_id.clone(),
+            time: writer.map_or(self.situation.now, |writer| writer.time),
+            is_idle: self.is_idle(state),
+            has_earlier_writer: self.has_run_between(self.addr),
+        });
         PrimaryState::Lost
+    }
+
+    /// Whether the process at the address of the primary is parked, and has not changed its file.
+    fn is_idle(&self, state: &ServerState) -> bool {
+        state.follows(PARKED)
+            && state.possible_writes == Some(0)
+            && !state.has_deleted
+            && !self.situation.recents.has_followed(self.addr)
     }
 
     fn accept_restore(&mut self, state: &ServerState) -> PrimaryState {

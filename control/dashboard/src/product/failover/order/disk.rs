@@ -3,7 +3,7 @@
 //! Invariants: I-9 with `appendfsync always`, the disk of each member of the in-sync set has all acknowledged writes.
 
 use crate::product::failover::lineage::files::FileSize;
-use crate::product::failover::lineage::{Standing, is_clearly_more};
+use crate::product::failover::lineage::{Impostor, Standing, is_clearly_more};
 use crate::product::failover::observe::Comparing;
 use crate::product::failover::recent::Measurement;
 use crate::product::server_state::ServerState;
@@ -21,9 +21,19 @@ impl Comparing<'_> {
             && self.situation.members.as_ref().and_then(|all| all.get(addr)) == Some(&record.run_id)
             && record.has_each_write
             && self.is_intact(addr)
+            && !self.may_be_filled_by_impostor(addr)
             && !lineage.is_incomplete(addr)
             && !self.is_much_smaller_than_members(addr)
             && lineage.restores_until.is_none()
+    }
+
+    /// Whether a file that lacks writes may have reached its recorded size by what an impostor has added.
+    fn may_be_filled_by_impostor(&self, addr: &str) -> bool {
+        let may_have_written =
+            |impostor: &Impostor| !impostor.is_idle || impostor.has_earlier_writer;
+        addr == self.addr
+            && self.lineage().impostor.as_ref().is_some_and(may_have_written)
+            && self.exact_file(addr).is_none()
     }
 
     /// Whether the address is in the in-sync set, and no other process of the primary was accepted since that was stored.
@@ -80,11 +90,11 @@ impl Comparing<'_> {
     pub(crate) fn has_run_between(&self, addr: &str) -> bool {
         let Some(state) = self.state(addr) else { return false };
         let impostor = self.lineage().impostor.as_ref();
-        let was_other_rejected =
-            addr == self.addr && impostor.is_some_and(|impostor| impostor.run_id != state.run_id);
+        let has_impostor_written = addr == self.addr
+            && impostor.is_some_and(|impostor| impostor.may_have_written_before(&state.run_id));
         let writer = self.situation.recents.earlier_writer(addr);
         let has_other_writer = writer.is_some_and(|id| id != self.lineage().run_id_of(addr));
-        self.has_restarted(addr) && (was_other_rejected || has_other_writer)
+        self.has_restarted(addr) && (has_impostor_written || has_other_writer)
     }
 
     /// The earliest known size of the file of a server. It may include later writes.

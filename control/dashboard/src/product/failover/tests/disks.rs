@@ -42,6 +42,21 @@ fn a_parked_primary_only_leads_when_its_comparison_is_in_the_lineage() {
 }
 
 #[test]
+fn a_disk_that_an_impostor_has_filled_proves_nothing() {
+    for run_id in ["p2", "p3"] {
+        let mut world = durable(ALWAYS);
+        cut_power(world.advise()).set(P, primary("p2", "b", 0, &file(8000, ALWAYS)));
+        world.set(R, primary("r2", "c", 0, &parked(4000, ALWAYS)));
+        assert_eq!(world.look().primary, PrimaryState::Lost);
+
+        // The next leader finds a longer file, and no replica.
+        let filled = format!("{ALWAYS} expired_keys:5 db0:keys=95 uptime_in_seconds:30");
+        cut_power(&mut world).set(P, primary(run_id, "b", 0, &file(9500, &filled)));
+        assert_eq!(world.look().primary, PrimaryState::Undecided, "{run_id}");
+    }
+}
+
+#[test]
 fn a_parked_server_of_an_unknown_group_only_leads_beside_empty_ones() {
     for (of_replica, steps) in [(EMPTY, vec![RoleStep::Lead]), ("", vec![])] {
         let mut world = World::unknown();

@@ -1,5 +1,6 @@
 //! Tests with a primary that stops or restarts.
 
+use super::latest::file;
 use super::*;
 
 #[test]
@@ -77,6 +78,58 @@ fn neither_a_new_leader_nor_another_restart_makes_old_data_right() {
     world.states.clear();
     world.set(P, primary("p4", "z", 400, &left_at(400)));
     assert_eq!(world.look().primary, PrimaryState::Undecided);
+}
+
+/// Failovers are off, and the primary `p2` is back with a file that lacks the writes of `r:1`.
+fn with_impostor(fields: &str) -> World {
+    let mut world = World::unknown();
+    world.advise().group.servers.pop();
+    world.set(P, primary("p1", "a", 500, &file(9000, "")));
+    world.set(R, replica("r1", "a", 500, &file(4000, UP))).look();
+    world.set(R, replica("r1", "a", 500, &file(4000, IS_PARKED)));
+    world.set(P, primary("p2", "x", 0, &file(2000, fields)));
+    assert_eq!(world.look().primary, PrimaryState::Lost);
+    world
+}
+
+/// The primary restarts with a file that is long enough, and so does the leader.
+fn restart_with_long_file(world: &mut World, run_id: &str) {
+    world.recents = Recents::default();
+    world.set(R, replica("r1", "a", 500, &file(4000, IS_PARKED)));
+    world.set(P, primary(run_id, "y", 0, &file(20_000, "")));
+}
+
+#[test]
+fn the_file_that_an_impostor_has_filled_proves_nothing_to_a_new_leader() {
+    let mut world = with_impostor("");
+    for run_id in ["p3", "p4"] {
+        restart_with_long_file(&mut world, run_id);
+        // The second comparison reads what the first one has stored.
+        assert_eq!((world.look().primary, world.steps()), (PrimaryState::Lost, vec![]));
+    }
+}
+
+#[test]
+fn a_restart_of_an_impostor_does_not_hide_that_clients_may_have_written_to_it() {
+    let mut world = with_impostor("");
+    assert_eq!(world.look().lossless_successor(), Some(R));
+    restart_with_long_file(world.wait(61), "p3");
+    assert_eq!(world.look().lossless_successor(), None);
+    world.policy.obstacle_if_lost = None;
+    assert_eq!((world.look().obstacle, world.steps()), (Some(Obstacle::NewWrites), vec![]));
+}
+
+#[test]
+fn a_primary_may_return_with_the_right_file_if_its_impostor_has_stayed_parked() {
+    let parked = format!("role:slave {IS_PARKED}");
+    let mut world = with_impostor(&parked);
+    restart_with_long_file(&mut world, "p3");
+    assert_eq!(world.steps(), [follow(R)]);
+
+    let mut world = with_impostor(&parked);
+    world.set(P, primary("p2", "x", 0, &file(2000, ""))).look();
+    restart_with_long_file(&mut world, "p3");
+    assert_eq!((world.look().primary, world.steps()), (PrimaryState::Lost, vec![]));
 }
 
 #[test]
