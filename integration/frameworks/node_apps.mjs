@@ -47,7 +47,9 @@ const apps = {
     const [queues, flows] = [["mail", "video"], new FlowProducer({ connection })];
     queues.forEach((queue) => work(queue, async (job) => job.data.part));
     return (number, data) => {
-      const children = data.split("-").map((part, index) => ({ name: "child", queueName: queues[index], data: { part } }));
+      // See "In a failover" in docs/clients/frameworks.md.
+      const opts = { attempts: 2 };
+      const children = data.split("-").map((part, index) => ({ name: "child", queueName: queues[index], data: { part }, opts }));
       return flows.add({ name: "parent", queueName: "orders", data: { number }, children });
     };
   },
