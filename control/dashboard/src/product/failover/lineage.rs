@@ -138,7 +138,8 @@ impl KnownServer {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Impostor {
     pub(crate) run_id: String,
-    /// When it was found, or the first impostor before it that may have written. In seconds since 1970.
+    /// When it was found, in seconds since 1970. If clients may have got acknowledgements from an earlier
+    /// impostor, the time of that one.
     pub(crate) time: u64,
     /// The process was only seen parked, and without a write. So it leaves its file as it has found it.
     #[serde(default)]

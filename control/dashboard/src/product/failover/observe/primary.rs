@@ -39,9 +39,11 @@ impl Comparing<'_> {
             return PrimaryState::Lost;
         }
         // A restart does not undo the writes of the previous impostor, so the new record keeps what
-        // is known of them.
-        let previous = self.lineage.impostor.as_ref();
-        let writer = previous.filter(|previous| previous.may_have_written_before(&state.run_id));
+        // is known of them. With durable writes none was acknowledged, so their time does not matter.
+        let may_have_acknowledged = |previous: &&Impostor| {
+            self.situation.members.is_none() && previous.may_have_written_before(&state.run_id)
+        };
+        let writer = self.lineage.impostor.as_ref().filter(may_have_acknowledged);
         self.lineage.impostor = Some(Impostor {
             run_id: state.run_id.clone(),
             time: writer.map_or(self.situation.now, |writer| writer.time),

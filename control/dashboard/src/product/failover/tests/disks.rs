@@ -57,6 +57,17 @@ fn a_disk_that_an_impostor_has_filled_proves_nothing() {
 }
 
 #[test]
+fn a_member_takes_over_after_a_long_power_failure_that_followed_a_restart_of_its_primary() {
+    let mut world = durable(ALWAYS);
+    world.kill().set(P, primary("p2", "b", 0, &file(9000, ALWAYS)));
+    assert_eq!(world.look().primary, PrimaryState::Lost);
+
+    cut_power(world.wait(600)).set(P, primary("p3", "c", 0, &file(9000, ALWAYS)));
+    world.set(R, primary("r2", "d", 0, &file(4000, ALWAYS)));
+    assert_eq!(world.steps(), [take_over(R)]);
+}
+
+#[test]
 fn a_parked_server_of_an_unknown_group_only_leads_beside_empty_ones() {
     for (of_replica, steps) in [(EMPTY, vec![RoleStep::Lead]), ("", vec![])] {
         let mut world = World::unknown();
