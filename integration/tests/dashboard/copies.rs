@@ -345,6 +345,10 @@ fn the_command_warns_if_other_clients_cannot_be_seen() {
 /// Gives group 2 a replica with a key that its primary lacks, and returns that replica.
 fn add_other_copy(scene: &mut Scene, before_it_diverges: impl FnOnce(&mut Scene)) -> usize {
     let replica = scene.add_replica(2);
+    // Adding a replica permits the dashboard to replace its data, until the synchronization is stored.
+    scene.dashboard.wait_product("it is synchronized", DEADLINE, |product| {
+        product["groups"][1]["servers"][1]["sync"] == "synced"
+    });
     // The dashboard sees the replica follow two writes, so it knows the history of the group.
     for (write, count) in [(&["SET", "key", "1"][..], 1), (&["DEL", "key"], 0)] {
         scene.servers[1].client().command(write);
