@@ -17,6 +17,7 @@ mod generations;
 mod guards;
 mod ha;
 mod import;
+mod impostors;
 mod ipv6;
 mod joining;
 mod leaders;

@@ -304,13 +304,14 @@ fn possible_writes(info: &ServerInfo) -> Option<u64> {
     if is_parked_since_start(info) {
         return Some(0);
     }
+    let is_primary = followed(info).is_none();
     let calls = |(name, value): (&String, &String)| {
         let command = name.strip_prefix("cmdstat_")?.split('|').next()?;
         let calls = value.strip_prefix("calls=")?.split(',').next()?.parse().ok()?;
-        HARMLESS_COMMANDS
-            .split(' ')
-            .all(|harmless| !harmless.eq_ignore_ascii_case(command))
-            .then_some(calls)
+        let is_harmless = HARMLESS_COMMANDS.split(' ').any(|one| one.eq_ignore_ascii_case(command));
+        // A reset erases the counts of earlier commands. Servers report it since Redis 7.0.
+        let may_hide_writes = is_primary && name == "cmdstat_config|resetstat";
+        (!is_harmless || may_hide_writes).then_some(calls)
     };
     Some(info.iter().filter_map(calls).fold(0, u64::saturating_add))
 }
@@ -372,6 +373,19 @@ mod tests {
             ("master_port:1", 3),
         ] {
             assert_eq!(state(&format!("{parked} {more}")).possible_writes, Some(writes), "{more}");
+        }
+    }
+
+    #[test]
+    fn a_reset_of_the_statistics_may_hide_the_writes_of_a_primary() {
+        for (fields, writes) in [
+            ("cmdstat_config|resetstat:calls=1", 1),
+            ("cmdstat_config|resetstat:calls=0,rejected_calls=1", 0),
+            ("cmdstat_config|resetstat:calls=1 master_host:127.0.0.1 master_port:0", 0),
+            ("cmdstat_config|get:calls=1", 0),
+        ] {
+            let state = state(&format!("total_commands_processed:1 {fields}"));
+            assert_eq!(state.possible_writes, Some(writes), "{fields}");
         }
     }
 

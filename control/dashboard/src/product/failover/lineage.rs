@@ -147,6 +147,12 @@ pub(crate) struct Impostor {
     /// An earlier process that no leader has accepted may have added to the file that this one has loaded.
     #[serde(default)]
     pub(crate) has_earlier_writer: bool,
+    /// The measured size of its append-only file when it was found. `None` if the file was not measured.
+    #[serde(default)]
+    pub(crate) file_bytes: Option<u64>,
+    /// The number of expired keys whose deletions are a part of `file_bytes`.
+    #[serde(default)]
+    pub(crate) file_deletions: u64,
 }
 
 impl Impostor {

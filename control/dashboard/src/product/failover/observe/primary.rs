@@ -44,11 +44,14 @@ impl Comparing<'_> {
             self.situation.members.is_none() && previous.may_have_written_before(&state.run_id)
         };
         let writer = self.lineage.impostor.as_ref().filter(may_have_acknowledged);
+        let file = self.untouched_file(self.addr);
         self.lineage.impostor = Some(Impostor {
             run_id: state.run_id.clone(),
             time: writer.map_or(self.situation.now, |writer| writer.time),
             is_idle: self.is_idle(state),
             has_earlier_writer: self.has_run_between(self.addr),
+            file_bytes: file.map(|file| file.size.bytes),
+            file_deletions: file.map_or(0, |file| file.deletions),
         });
         PrimaryState::Lost
     }

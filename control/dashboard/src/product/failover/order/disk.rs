@@ -108,11 +108,11 @@ impl Comparing<'_> {
     }
 
     /// The file of a server with the writes of the group, and at most the deletions of expired keys.
-    pub(super) fn untouched_file(&self, addr: &str) -> Option<Measurement> {
+    pub(crate) fn untouched_file(&self, addr: &str) -> Option<Measurement> {
         let recents = self.situation.recents;
         let state = self.state(addr)?;
         if self.has_restarted(addr) {
-            return recents.loaded_file(addr);
+            return recents.loaded_file(addr).filter(|file| !self.may_hide_writes(state, *file));
         }
         let is_running_copy = addr != self.addr
             && recents.has_current_file(addr)
@@ -120,6 +120,15 @@ impl Comparing<'_> {
             && self.last_offset(addr).is_some();
         let current = Measurement { size: FileSize::of(state)?, deletions: 0, keys: state.keys };
         is_running_copy.then_some(current)
+    }
+
+    /// Whether this dashboard has measured more in the file of an impostor than the leader that has found it.
+    /// `CONFIG RESETSTAT` may have hidden writes or deletions in between.
+    fn may_hide_writes(&self, state: &ServerState, file: Measurement) -> bool {
+        let Some(impostor) = &self.lineage().impostor else { return false };
+        let is_confirmed = impostor.file_bytes.is_some_and(|bytes| file.size.bytes <= bytes)
+            && file.deletions >= impostor.file_deletions;
+        self.is_rejected(state) && !is_confirmed
     }
 
     /// The size of a file that was measured before anything was added to it.

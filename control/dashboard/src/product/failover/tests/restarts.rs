@@ -109,6 +109,20 @@ fn the_file_that_an_impostor_has_filled_proves_nothing_to_a_new_leader() {
     }
 }
 
+/// Before Redis 7.0, INFO does not show that the statistics were reset.
+#[test]
+fn a_filled_file_proves_nothing_to_a_new_leader_if_the_statistics_show_no_write() {
+    let parked = format!("role:slave {IS_PARKED}");
+    for (when_found, after_reset) in [("", ""), ("", "expired_keys:1"), (parked.as_str(), "")] {
+        let mut world = with_impostor(when_found);
+        world.recents = Recents::default();
+        world.set(R, replica("r1", "a", 500, &file(4000, IS_PARKED)));
+        world.set(P, primary("p2", "x", 0, &file(20_000, after_reset)));
+        let decision = (world.look().primary, world.steps());
+        assert_eq!(decision, (PrimaryState::Lost, vec![]), "{when_found}, then {after_reset}");
+    }
+}
+
 #[test]
 fn a_restart_of_an_impostor_does_not_hide_that_clients_may_have_written_to_it() {
     let mut world = with_impostor("");
