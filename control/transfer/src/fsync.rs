@@ -18,6 +18,7 @@ use std::time::Duration;
 use net::client::info_field;
 use tokio::time::{Instant, sleep};
 
+use crate::checks::trial::write_and_delete_key;
 use crate::key_transfer::KeyTransfer;
 use crate::server::{ANSWER_TIMEOUT, ServerConn, ServerError};
 
@@ -121,7 +122,14 @@ impl FsyncWait {
             return Ok(true);
         }
         let info = server.info("persistence").await?;
-        self.note(Activity::of(&info, settings), Instant::now());
+        let activity = Activity::of(&info, settings);
+        let begins = self.begun.is_none() && activity != Activity::Paused;
+        if begins && !settings.is_each_second {
+            // With `appendfsync always`, servers before Redis 7.0.11 only make up for a skipped
+            // fsync at their next write.
+            write_and_delete_key(server).await?;
+        }
+        self.note(activity, Instant::now());
         Ok(self.is_over)
     }
 

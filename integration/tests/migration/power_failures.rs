@@ -3,6 +3,7 @@
 use integration::moves::{check_keys, keys, wait_state, write_keys};
 use integration::wait::{DEADLINE, wait_until};
 use integration::{KeywayProxy, RedisServer};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::slot_copies::{Copying, run};
@@ -29,6 +30,14 @@ fn pause_fsync(server: &RedisServer) {
     let settings = ["no-appendfsync-on-rewrite yes", "rdb-key-save-delay 1000000"];
     run(&mut server.client(), settings.map(|setting| format!("CONFIG SET {setting}")));
     run(&mut server.client(), ["BGSAVE"]);
+}
+
+/// Ends the child process of [`pause_fsync`] without a write. SIGUSR1 is the server's own signal for that.
+fn end_snapshot(server: &RedisServer) {
+    let pid = server.info("server", "process_id").expect("read the process id");
+    let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
+    let child = children.expect("list the children").trim().parse().ok().and_then(Pid::from_raw);
+    kill_process(child.expect("find one child"), Signal::USR1).expect("signal the child");
 }
 
 #[test]
@@ -110,6 +119,30 @@ fn a_copy_names_a_paused_fsync_and_its_cancel_waits_for_no_disk() {
     for server in [&source, &target] {
         run(&mut server.client(), ["FLUSHALL"]);
     }
+}
+
+/// Before Redis 7.0.11, only a further write makes such a server repeat the fsync that it has skipped.
+#[test]
+fn a_target_that_syncs_each_write_has_the_keys_that_arrived_during_its_snapshot() {
+    let (source, mut target) = (server(), server());
+    let scene = Copying::start(&source);
+    write_keys(&mut scene.client(), KEYS, BYTES);
+    run(&mut target.client(), ["CONFIG SET appendfsync always"]);
+    // The slot of these keys does not move, so they only prolong the snapshot.
+    run(&mut target.client(), (0..KEYS).map(|number| format!("SET {{x}}{number} other")));
+    pause_fsync(&target);
+    let id = scene.order(&target, "0-511", json!({}));
+    let names_the_pause =
+        |report: &Value| report.to_string().contains("`no-appendfsync-on-rewrite yes`");
+    scene.work_until(id, names_the_pause, || ());
+    assert!(target.unsynced_bytes() > 0);
+    end_snapshot(&target);
+    wait_state(&mut scene.admin(), id, "done");
+    let moved_and_other = keys(&target);
+    assert_eq!(keys(&source) + moved_and_other, 2 * KEYS as u64);
+    integration::log::note_fault();
+    restart_after_power_failure(&mut target);
+    assert_eq!(keys(&target), moved_and_other);
 }
 
 #[test]

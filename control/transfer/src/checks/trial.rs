@@ -146,6 +146,12 @@ async fn select_database(
     }
 }
 
+/// Makes a server append to its file, and leaves its keys as they are.
+pub(crate) async fn write_and_delete_key(server: &mut ServerConn) -> Result<(), ServerError> {
+    with_key(server, &new_key(), ("PING", &[b"PING"])).await?;
+    Ok(())
+}
+
 fn new_key() -> Vec<u8> {
     format!("{OWN_KEY_PREFIX}{:0DIGITS$x}", fastrand::u64(..)).into_bytes()
 }
