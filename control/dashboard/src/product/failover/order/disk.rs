@@ -100,7 +100,13 @@ impl Comparing<'_> {
     /// The earliest known size of the file of a server. It may include later writes.
     pub(super) fn first_file(&self, addr: &str) -> Option<Measurement> {
         let state = self.state(addr)?;
-        if let Some(file) = self.untouched_file(addr) {
+        // A measurement that may hide writes is still earlier than the current size.
+        let earliest = if self.has_restarted(addr) {
+            self.situation.recents.loaded_file(addr)
+        } else {
+            self.untouched_file(addr)
+        };
+        if let Some(file) = earliest {
             return Some(file);
         }
         // A file that is not current has other data than the memory of the server.
@@ -126,6 +132,7 @@ impl Comparing<'_> {
     /// `CONFIG RESETSTAT` may have hidden writes or deletions in between.
     fn may_hide_writes(&self, state: &ServerState, file: Measurement) -> bool {
         let Some(impostor) = &self.lineage().impostor else { return false };
+        // A smaller size with fewer deletions need not be earlier: the file may have been rewritten.
         let is_confirmed = impostor.file_bytes.is_some_and(|bytes| file.size.bytes <= bytes)
             && file.deletions >= impostor.file_deletions;
         self.is_rejected(state) && !is_confirmed

@@ -124,6 +124,19 @@ fn a_filled_file_proves_nothing_to_a_new_leader_if_the_statistics_show_no_write(
 }
 
 #[test]
+fn a_file_that_was_seen_too_short_does_not_become_intact_by_growing() {
+    // The leader that has found the impostor has not measured its file.
+    let mut world = with_impostor("cmdstat_set:calls=1");
+    world.recents = Recents::default();
+    // This replica has no append-only file, and has restarted from a snapshot.
+    world.set(R, replica("r2", "a", 500, IS_PARKED));
+    world.set(P, primary("p2", "x", 0, &file(2100, "")));
+    assert_eq!(world.look().primary, PrimaryState::Lost);
+    world.set(P, primary("p2", "x", 0, &file(20_000, "cmdstat_set:calls=500")));
+    assert_eq!((world.look().primary, world.steps()), (PrimaryState::Lost, vec![]));
+}
+
+#[test]
 fn a_restart_of_an_impostor_does_not_hide_that_clients_may_have_written_to_it() {
     let mut world = with_impostor("");
     assert_eq!(world.look().lossless_successor(), Some(R));
