@@ -39,13 +39,22 @@ pub(super) fn common_len(first: &[u8], second: &[u8]) -> usize {
 pub(super) fn starts(key: &[u8]) -> impl Iterator<Item = usize> {
     (0..=key.len()).filter(move |at| {
         let (before, rest) = halves(key, *at);
-        let word = before.rsplit(|byte| is_separator(*byte)).next().unwrap_or_default();
-        // Letters that are all hex digits may be the start of an id such as `abc123`.
-        let is_name = word.len() >= 3
-            && word.iter().all(u8::is_ascii_lowercase)
-            && !word.iter().all(u8::is_ascii_hexdigit);
-        word.is_empty() || (is_name && rest.first().is_some_and(u8::is_ascii_digit))
+        is_followed_by_word(before)
+            || (rest.first().is_some_and(u8::is_ascii_digit) && ends_with_name(before))
     })
+}
+
+/// Whether a new word begins after this beginning of a key.
+fn is_followed_by_word(beginning: &[u8]) -> bool {
+    beginning.last().is_none_or(|byte| is_separator(*byte))
+}
+
+/// Whether the last word of a beginning has at least three lowercase letters, and nothing else.
+fn ends_with_name(beginning: &[u8]) -> bool {
+    let letters = beginning.iter().rev().take_while(|byte| byte.is_ascii_lowercase()).count();
+    let (before, word) = halves(beginning, beginning.len() - letters);
+    // Letters that are all hex digits may be the start of an id such as `abc123`.
+    letters >= 3 && is_followed_by_word(before) && !word.iter().all(u8::is_ascii_hexdigit)
 }
 
 /// Where the first word of a key begins.
