@@ -38,6 +38,9 @@ fn is_in_first_tier(test: &Test<'_>) -> bool {
         "integration/sim/",
         "control/coordinator/tests/conformance/",
     ];
+    if test.inline_modules.contains(&"simulation") {
+        return false;
+    }
     let is_in_slow_folder = SLOW_FOLDERS.iter().any(|folder| test.path.starts_with(folder));
     let is_smoke_test = test.path.split('/').any(|part| part == "smoke" || part == "smoke.rs")
         || test.inline_modules.contains(&"smoke");
@@ -215,6 +218,13 @@ mod tests {
         ] {
             assert!(!is_accepted(path, TEST), "{path}");
         }
+    }
+
+    #[test]
+    fn the_long_form_of_a_unit_test_is_not_in_the_first_tier() {
+        let path = "control/dashboard/src/tests.rs";
+        assert!(is_accepted(path, TEST));
+        assert!(!is_accepted(path, &format!("mod simulation {{ {TEST} }}")));
     }
 
     #[test]

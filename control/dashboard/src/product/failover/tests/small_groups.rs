@@ -87,7 +87,10 @@ const FATES: [Fate; 9] = [
 ];
 const STARTS: [Start; 3] = [Start::Parked, Start::AsBefore, Start::AsPrimary];
 
-/// Only one of so many cases is checked. `KEYWAY_GROUP_STEP=1` checks all groups of two servers, in some minutes.
+/// The unit test checks one of so many groups of two servers.
+const QUICK_STEP: usize = 409;
+
+/// The same for the stage `simulation`. `KEYWAY_GROUP_STEP=1` checks all of them, in some minutes.
 const STEP: usize = 53;
 
 /// The comparisons in which the dashboard can act before the next thing happens.
@@ -363,9 +366,23 @@ fn check_cases(size: usize, step: usize) {
     cases.filter(Case::is_possible).for_each(|case| case.check());
 }
 
+fn check_groups(step: usize) {
+    check_cases(2, step);
+    // There are nine times as many groups of three servers.
+    check_cases(3, 12 * step + 1);
+}
+
 #[test]
 fn no_decision_destroys_the_last_copy_of_an_acknowledged_write() {
-    let step = std::env::var("KEYWAY_GROUP_STEP").map_or(STEP, |text| text.parse().unwrap());
-    check_cases(2, step);
-    check_cases(3, 12 * step + 1);
+    check_groups(QUICK_STEP);
+}
+
+mod simulation {
+    use super::*;
+
+    #[test]
+    fn no_decision_destroys_the_last_copy_in_many_more_groups() {
+        let step = std::env::var("KEYWAY_GROUP_STEP").map_or(STEP, |text| text.parse().unwrap());
+        check_groups(step);
+    }
 }
