@@ -248,6 +248,10 @@ pub struct ServerReport {
     /// replica or lacks its data.
     #[serde(default)]
     pub has_wrong_role: bool,
+    /// The server writes its first append-only file after a full synchronization. Until that ends, a
+    /// restart brings back its earlier data.
+    #[serde(default)]
+    pub is_in_first_rewrite: bool,
     /// Whether an operator restarts it.
     #[serde(default)]
     pub is_in_maintenance: bool,

@@ -270,6 +270,7 @@ fn server(server: &GroupServer, group: &Group, overview: &ProductOverview) -> Se
         sync: sync.to_owned(),
         serves_reads: server.replica_group,
         has_wrong_role: overview.wrong_roles.contains(&server.addr),
+        is_in_first_rewrite: overview.first_rewrites.get(&server.addr) == Some(&text("run_id")),
         is_in_maintenance: overview.maintained.contains(&server.addr),
         priority: text("slave_priority").parse().ok(),
         error,

@@ -69,6 +69,8 @@ pub struct ProductOverview {
     pub silent_primaries: Vec<SilentPrimaryReport>,
     /// The servers that answer, but do not have their role.
     pub wrong_roles: BTreeSet<String>,
+    /// The run ids of the processes that write their first file after a full synchronization, by address.
+    pub first_rewrites: BTreeMap<String, String>,
     /// The last loss of data at a restart, by group.
     pub restart_losses: BTreeMap<u16, RestartLoss>,
     /// The servers in maintenance.

@@ -221,6 +221,10 @@ impl Leader {
         let silent_primaries = self.failover.silent_primaries(&all);
         ProductOverview {
             wrong_roles: all.values().flat_map(Comparison::wrong_roles).cloned().collect(),
+            first_rewrites: all
+                .values()
+                .flat_map(|one| one.lineage.first_rewrites.clone())
+                .collect(),
             restart_losses: all
                 .iter()
                 .filter_map(|(id, one)| Some((*id, one.lineage.loss.clone()?)))

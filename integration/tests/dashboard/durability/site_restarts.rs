@@ -146,6 +146,53 @@ fn a_replica_with_fsync_always_only_joins_after_its_first_rewrite() {
     site.scene.wait_in_sync(1);
 }
 
+/// The replica of group 1 takes over while its disk still has the file from before its full
+/// synchronization, and crashes, too. Returns the counter that only the disk of the old primary has.
+fn crash_after_failover_during_first_rewrite(site: &mut Site) -> u64 {
+    // The new dashboard has the default time for a failover.
+    site.scene.restart_dashboard();
+    let keys = Vec::from_iter((0..200).map(|number| format!("{{x}}{number}")));
+    assert_eq!(site.scene.ask(&format!("MSET {} 1", keys.join(" 1 "))), "+OK");
+    site.count(1);
+    // Its rewrite needs a second for each key, like that of a large server.
+    let slow = site.server.clone().parked().option("rdb-key-save-delay", "1000000");
+    site.scene.servers[1].restart_with(|_| slow);
+    site.scene.wait("the report has the rewrite, for which `health` waits", |product| {
+        product["groups"][0]["servers"][1]["is_in_first_rewrite"] == true
+    });
+    // These writes are only acknowledged when the earlier process has left the set.
+    let count = site.count(30);
+    site.scene.wait_in_sync(1);
+    assert!(site.drill().contains("has not written its file since its last synchronization"));
+
+    site.scene.servers[0].kill();
+    assert_eq!(site.scene.served("INCRBY {x}count 0"), format!(":{count}"));
+    site.scene.servers[1].restart_with(|_| site.server.clone().parked());
+    site.scene.wait_problem("is from before its last full synchronization");
+    count
+}
+
+#[test]
+fn a_file_from_before_a_full_synchronization_does_not_hide_that_of_the_old_primary() {
+    let mut site = Site::start(RedisOptions::redis7, "everysec");
+    let count = crash_after_failover_during_first_rewrite(&mut site);
+    site.scene.servers[0].restart_with(|_| site.server.clone().parked());
+    site.scene.wait_problem("has probably loaded older data");
+    let order = json!({"order": "promote", "group": 1, "addr": site.scene.servers[0].addr()});
+    site.scene.dashboard.confirm(&order).unwrap();
+    assert_eq!(site.scene.served("INCRBY {x}count 0"), format!(":{count}"));
+}
+
+#[test]
+fn a_file_from_before_a_full_synchronization_serves_with_a_reported_loss_if_no_other_is_left() {
+    let mut site = Site::start(RedisOptions::redis7, "everysec");
+    crash_after_failover_during_first_rewrite(&mut site);
+    let order = json!({"order": "remove_server", "group": 1, "addr": site.scene.servers[0].addr()});
+    site.scene.dashboard.confirm(&order).unwrap();
+    site.scene.wait_problem("has lost data and continues without it");
+    assert_eq!(site.scene.served("INCRBY {x}count 0"), ":1");
+}
+
 #[test]
 fn a_parked_server_can_be_added_as_a_primary() {
     let dir = tempfile::TempDir::new().unwrap();

@@ -29,6 +29,7 @@ pub(super) fn role(
         place == 0 || report.is_synchronized(server),
         "it is not synchronized with its primary"
     );
+    ensure!(place == 0 || !server.is_in_first_rewrite, "its keys are not on its disk yet");
     Ok(if place == 0 { "primary" } else { "replica" })
 }
 
@@ -78,6 +79,12 @@ mod tests {
             ["no: it has the wrong", "replica"],
         );
         check(|it| it.groups[0].servers[1].is_in_maintenance = true, ["primary", "no: it is in"]);
+        for (place, expected) in [(0, "replica"), (1, "no: its keys are not on its disk")] {
+            check(
+                |it| it.groups[0].servers[place].is_in_first_rewrite = true,
+                ["primary", expected],
+            );
+        }
         check(|it| it.groups.clear(), ["no: no group"; 2]);
         check(|it| it.outdated_for = Some(1), ["no: the dashboard has no contact"; 2]);
     }

@@ -123,6 +123,9 @@ impl Check<'_> {
                 obstacles.push(format!("the replica {addr} has not restarted since `maintenance`"));
             } else if !self.report.is_synchronized(replica) {
                 obstacles.push(format!("the replica {addr} does not have all keys yet"));
+            } else if replica.is_in_first_rewrite {
+                obstacles
+                    .push(format!("the replica {addr} does not have its keys on its disk yet"));
             }
         }
         obstacles
@@ -212,6 +215,13 @@ mod tests {
         assert_eq!(obstacles(&report, &["::2"]), 0);
         add_problem(&mut report, ProblemKind::OnlyCopy, "rediss://[::2]:6382 has the only copy");
         assert_eq!(obstacles(&report, &["::2"]), 1);
+    }
+
+    #[test]
+    fn a_replica_must_have_its_keys_on_its_disk() {
+        let mut report = healthy();
+        report.groups[0].servers[1].is_in_first_rewrite = true;
+        assert_eq!((obstacles(&report, &["a"]), obstacles(&report, &["::2"])), (1, 0));
     }
 
     #[test]

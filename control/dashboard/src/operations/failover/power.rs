@@ -34,7 +34,10 @@ impl PowerLoss {
         };
         let loss = |addr: &String| match control.servers.last_state(addr) {
             None => format!("{addr} does not answer, so its loss is unknown"),
-            Some(state) if state.persistence.has_each_write() => {
+            Some(state)
+                if state.persistence.has_each_write()
+                    || lineage.is_in_first_rewrite(addr, &state.run_id) =>
+            {
                 format!("{addr} has not written its file since its last synchronization")
             }
             Some(state) => format!("{addr} may lose {}", state.persistence),

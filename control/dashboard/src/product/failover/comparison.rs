@@ -111,6 +111,10 @@ pub(crate) struct Comparison {
     pub(crate) lossless: BTreeSet<String>,
     /// The member of the in-sync set for which a restarted primary waits.
     pub(crate) awaited_member: Option<String>,
+    /// The primary has restarted with its file from before its last full synchronization.
+    pub(crate) has_outdated_file: bool,
+    /// The server for which such a primary waits.
+    pub(crate) awaited_copy: Option<String>,
     /// Why the candidate does not take over by itself.
     pub(crate) obstacle: Option<Obstacle>,
     /// The process of the primary has ended, so the candidate takes over before `failover_after` has passed.

@@ -67,6 +67,8 @@ pub(super) fn decide(Observed { group, primary, replicas }: Observed<'_>) -> Com
         has_candidate_restarted,
         lossless,
         awaited_member: group.awaited_member().map(str::to_owned),
+        has_outdated_file: group.has_loaded_outdated_file(),
+        awaited_copy: group.awaited_copy().map(str::to_owned),
         rescuer: group.rescuer(&replicas),
         harmful_sender: group.is_snapshot_harmful(&primary, &steps).then(|| group.addr.to_owned()),
         lineage: group.into_lineage(),

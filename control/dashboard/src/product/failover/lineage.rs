@@ -251,6 +251,10 @@ pub(crate) struct Lineage {
     pub(crate) refusals: BTreeMap<String, RefusalRecord>,
     /// The last known append-only file of each server including the primary, by address.
     pub(crate) files: BTreeMap<String, FileRecord>,
+    /// The run id of each process that writes its first file after a full synchronization, by address. Until
+    /// that ends, a restart brings back its earlier data. A promotion keeps the entry.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) first_rewrites: BTreeMap<String, String>,
     pub(crate) impostor: Option<Impostor>,
     pub(crate) heir: Option<Heir>,
     /// Until this time, an operator restarts the primary from an older file on purpose. In seconds since 1970.
@@ -358,6 +362,11 @@ impl Lineage {
         self.spans.push(Span { id: id.clone(), end: None });
         let surplus = self.spans.len().saturating_sub(SPANS_MAX);
         self.spans.drain(..surplus);
+    }
+
+    /// Whether this process was last seen writing its first file after a full synchronization.
+    pub(crate) fn is_in_first_rewrite(&self, addr: &str, run_id: &str) -> bool {
+        self.first_rewrites.get(addr).is_some_and(|id| id == run_id)
     }
 
     /// Makes the heir the primary, after its promotion has been stored.

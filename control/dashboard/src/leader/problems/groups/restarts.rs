@@ -28,11 +28,15 @@ impl GroupFacts<'_> {
     }
 
     pub(super) fn waiting_primary(&self) -> Problem {
-        let wait = match &self.compared.awaited_member {
-            Some(member) => {
+        let wait = match (&self.compared.awaited_member, &self.compared.awaited_copy) {
+            (Some(member), _) => {
                 format!("until the in-sync replica {member} has started and loaded its data")
             }
-            None => "some seconds for a replica that may have more data".to_owned(),
+            (None, Some(copy)) => format!(
+                "until {copy} has started and loaded its data, because the file of the primary is \
+                 from before its last full synchronization. If {copy} is lost, remove it"
+            ),
+            (None, None) => "some seconds for a replica that may have more data".to_owned(),
         };
         let text = format!("the primary {} has restarted: the dashboard waits {wait}", self.addr());
         Problem::new(ProblemKind::RestartedPrimary, text)
@@ -47,7 +51,9 @@ impl GroupFacts<'_> {
             return problem(self.what_primary_lacks(best) + why).with_remedy(self.promotion(best));
         }
 
-        let is_known = self.compared.current.contains(best) || self.keys(addr) == 0;
+        let is_known = self.compared.current.contains(best)
+            || self.compared.has_outdated_file
+            || self.keys(addr) == 0;
         let finding =
             if is_known { self.what_primary_lacks(best) } else { self.unknown_order(best) };
         let text = format!(
@@ -66,6 +72,12 @@ impl GroupFacts<'_> {
         if self.compared.has_candidate_restarted {
             return format!(
                 "all servers have restarted, and {best} has later writes than the primary {addr}"
+            );
+        }
+        if self.compared.has_outdated_file {
+            return format!(
+                "the primary {addr} has restarted while it was writing its first file after a full \
+                 synchronization, so it has probably loaded older data than {best} has"
             );
         }
         // A file loses its end in a power failure. If that end had deletions, the primary has more

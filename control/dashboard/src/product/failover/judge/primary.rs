@@ -63,7 +63,7 @@ impl Comparing<'_> {
             return PrimaryFinding::LacksData;
         }
         // The better copy may be on a replica that is only slower to start.
-        if self.waits_for_replica(state) {
+        if self.waits_for_replica(state) || self.awaited_copy().is_some() {
             return PrimaryFinding::Undecided;
         }
         if state.link.is_some() && !self.has_started_parked(state) {

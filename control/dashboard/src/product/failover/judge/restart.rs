@@ -7,6 +7,8 @@
 //! comparison.
 //! W-6 if no proof orders the restarted members of the in-sync set, an intact file beats a damaged one. If
 //! that does not decide either, the mode `strict` serves nothing.
+//! W-7 a primary that has loaded a file from before its last full synchronization only serves by itself if no
+//! other server has keys, and its loss is reported.
 
 use std::time::Duration;
 
@@ -56,6 +58,26 @@ impl Comparing<'_> {
         };
         let mut members = self.other_members();
         members.find(|(addr, run_id)| is_awaited(addr, run_id)).map(|(addr, _)| addr.as_str())
+    }
+
+    /// A server that may have the writes which the outdated file of the primary lacks, and cannot be compared
+    /// yet (INVARIANT W-7). It need not be a member: the earlier primary has left the set when it was replaced.
+    pub(crate) fn awaited_copy(&self) -> Option<&str> {
+        if !self.has_loaded_outdated_file() {
+            return None;
+        }
+        let primary = self.state(self.addr)?;
+        let has_waited_enough =
+            self.situation.members.is_none() && primary.uptime >= RETURN_PATIENCE;
+        let is_awaited = |addr: &str| match (self.situation.observation)(addr) {
+            Observation::Unasked => true,
+            Observation::Silent(_) => !has_waited_enough,
+            Observation::Answer(state) => state.is_loading,
+        };
+        let mut addrs = self.others.iter().map(|server| server.addr.as_str());
+        addrs.find(|addr| {
+            self.lineage().server(addr).standing != Standing::Released && is_awaited(addr)
+        })
     }
 
     /// The restarted member that serves instead of the restarted primary (INVARIANT I-8).
@@ -132,6 +154,10 @@ impl Comparing<'_> {
             || self.prove(self.addr, addr).is_some()
         {
             return false;
+        }
+        // INVARIANT W-7. The file may be older than any copy, however many keys it has.
+        if self.has_loaded_outdated_file() {
+            return true;
         }
 
         match (self.coverage(addr), self.lineage().coverage(primary)) {

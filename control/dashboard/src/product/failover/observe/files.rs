@@ -12,7 +12,9 @@ impl Comparing<'_> {
         replicas: &[(String, ReplicaState)],
     ) {
         let servers = &self.situation.group.servers;
-        self.lineage.files.retain(|addr, _| servers.iter().any(|server| server.addr == *addr));
+        let is_in_group = |addr: &str| servers.iter().any(|server| server.addr == addr);
+        self.lineage.files.retain(|addr, _| is_in_group(addr));
+        self.lineage.first_rewrites.retain(|addr, _| is_in_group(addr));
         // ORDER: the records come last, because they show which files were replaced.
         if self.has_new_file(self.addr) {
             for known in self.lineage.servers.values_mut() {
@@ -24,9 +26,21 @@ impl Comparing<'_> {
             self.note_sizes(addr, verdict, primary);
             self.note_absence(addr, verdict, primary);
         }
-        self.record_file(self.addr);
-        for (addr, _) in replicas.iter().filter(|(_, verdict)| verdict.is_connected()) {
+        let connected = replicas.iter().filter(|(_, verdict)| verdict.is_connected());
+        for addr in connected.map(|(addr, _)| addr.as_str()).chain([self.addr]) {
+            self.note_first_rewrite(addr);
             self.record_file(addr);
+        }
+    }
+
+    /// Notes whether a server has data that is in no file yet. Only a replica gets this mark: to a new
+    /// dashboard, any rewrite of a primary looks like the first one.
+    fn note_first_rewrite(&mut self, addr: &str) {
+        let Some(state) = self.state(addr) else { return };
+        if state.aof_bytes.is_none() || self.situation.recents.has_current_file(addr) {
+            self.lineage.first_rewrites.remove(addr);
+        } else if addr != self.addr {
+            self.lineage.first_rewrites.insert(addr.to_owned(), state.run_id.clone());
         }
     }
 

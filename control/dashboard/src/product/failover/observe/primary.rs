@@ -101,7 +101,7 @@ impl Comparing<'_> {
         let has_restarted = self.has_restarted(self.addr);
         let has_history = self.lineage.coverage(state).is_some();
         let is_whole = self.has_known_writes(state);
-        let was_lost = self.lineage.impostor.is_some();
+        let was_lost = self.lineage.impostor.is_some() || self.has_loaded_outdated_file();
         let mut servers = BTreeMap::new();
         for server in self.others {
             if self.lineage.servers.contains_key(&server.addr) {

@@ -66,6 +66,13 @@ impl Comparing<'_> {
             && self.first_file(addr).is_some_and(has_writes)
     }
 
+    /// Whether the primary was promoted before its first rewrite had ended, and has restarted during that
+    /// rewrite. It has then loaded its file from before its full synchronization, which may have any age.
+    pub(crate) fn has_loaded_outdated_file(&self) -> bool {
+        let lineage = self.lineage();
+        self.has_restarted(self.addr) && lineage.is_in_first_rewrite(self.addr, &lineage.run_id)
+    }
+
     /// Whether the file of a server was not replaced since it was recorded.
     pub(super) fn has_recorded_file(&self, addr: &str) -> bool {
         let Some((file, recorded)) = self.first_file(addr).zip(self.recorded_size(addr)) else {

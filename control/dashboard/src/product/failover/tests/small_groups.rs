@@ -35,6 +35,8 @@ enum Past {
     FailedOver,
     /// A replica was promoted after a full synchronization, and its disk still has the earlier file.
     PromotedDuringRewrite,
+    /// Like `PromotedDuringRewrite`, but the primary has crashed. Only its disk has the writes in between.
+    FailedOverDuringRewrite,
 }
 
 /// What happens to a server.
@@ -64,7 +66,7 @@ enum Start {
 
 const MODES: [DurabilityMode; 3] =
     [DurabilityMode::Off, DurabilityMode::On, DurabilityMode::Strict];
-const PASTS: [Past; 8] = [
+const PASTS: [Past; 9] = [
     Past::Nothing,
     Past::Busy,
     Past::UnevenFiles,
@@ -73,6 +75,7 @@ const PASTS: [Past; 8] = [
     Past::HandedOver,
     Past::FailedOver,
     Past::PromotedDuringRewrite,
+    Past::FailedOverDuringRewrite,
 ];
 const FATES: [Fate; 9] = [
     Fate::KeepsRunning,
@@ -186,14 +189,13 @@ impl Case {
                 site.acknowledged.retain(|write| *write != lost);
             }
             Past::PromotedDuringRewrite => {
-                continue_without(site, R);
-                site.write(20, 1);
-                let now = site.world.now;
-                site.server(R).start(Role::Parked, now);
-                site.repair(true);
-                site.connect_replicas();
-                site.repair(true);
+                begin_first_rewrite(site);
                 hand_over(site);
+            }
+            Past::FailedOverDuringRewrite => {
+                begin_first_rewrite(site);
+                site.stop(P);
+                settle(site);
             }
         }
     }
@@ -310,7 +312,8 @@ impl Case {
             expect(!outcome.hides_writes, "service");
         }
 
-        let has_old_file = self.past == Past::PromotedDuringRewrite;
+        let has_old_file =
+            matches!(self.past, Past::PromotedDuringRewrite | Past::FailedOverDuringRewrite);
         let has_whole_files = all_fates(|fate| matches!(fate, Fate::Restarts | Fate::ReturnsLate));
         let has_proof = has_disk_proof || (is_parked && has_even_files);
         if has_whole_files && has_proof && !has_old_file {
@@ -347,6 +350,17 @@ fn continue_without(site: &mut Site, addr: &'static str) {
     site.stop(addr);
     site.repair(true);
     site.write(5, 0);
+}
+
+/// `r:1` misses some writes, restarts, and copies the primary.
+fn begin_first_rewrite(site: &mut Site) {
+    continue_without(site, R);
+    site.write(20, 1);
+    let now = site.world.now;
+    site.server(R).start(Role::Parked, now);
+    site.repair(true);
+    site.connect_replicas();
+    site.repair(true);
 }
 
 /// A planned promotion of `r:1`.
