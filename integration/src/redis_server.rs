@@ -308,6 +308,19 @@ impl RedisServer {
         self.options = self.options.clone().option(name, value);
     }
 
+    /// The child process that writes its snapshot or its append-only file. It outlives a killed server.
+    ///
+    /// # Panics
+    /// When the server does not have exactly one child.
+    #[must_use]
+    pub fn saving_child(&self) -> rustix::process::Pid {
+        let pid = self.process.id();
+        let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
+        let child = children.ok().and_then(|text| text.trim().parse().ok());
+        let child = child.and_then(rustix::process::Pid::from_raw);
+        child.unwrap_or_else(|| panic!("{} does not have one child", self.addr()))
+    }
+
     /// The directory of its data.
     #[must_use]
     pub fn dir(&self) -> &Path {

@@ -3,7 +3,7 @@
 use integration::moves::{check_keys, keys, wait_state, write_keys};
 use integration::wait::{DEADLINE, wait_until};
 use integration::{KeywayProxy, RedisServer};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::slot_copies::{Copying, run};
@@ -30,14 +30,6 @@ fn pause_fsync(server: &RedisServer) {
     let settings = ["no-appendfsync-on-rewrite yes", "rdb-key-save-delay 1000000"];
     run(&mut server.client(), settings.map(|setting| format!("CONFIG SET {setting}")));
     run(&mut server.client(), ["BGSAVE"]);
-}
-
-/// Ends the child process of [`pause_fsync`] without a write. SIGUSR1 is the server's own signal for that.
-fn end_snapshot(server: &RedisServer) {
-    let pid = server.info("server", "process_id").expect("read the process id");
-    let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
-    let child = children.expect("list the children").trim().parse().ok().and_then(Pid::from_raw);
-    kill_process(child.expect("find one child"), Signal::USR1).expect("signal the child");
 }
 
 #[test]
@@ -136,7 +128,8 @@ fn a_target_that_syncs_each_write_has_the_keys_that_arrived_during_its_snapshot(
         |report: &Value| report.to_string().contains("`no-appendfsync-on-rewrite yes`");
     scene.work_until(id, names_the_pause, || ());
     assert!(target.unsynced_bytes() > 0);
-    end_snapshot(&target);
+    // With this signal, a server cancels its snapshot. FLUSHALL would be a write.
+    kill_process(target.saving_child(), Signal::USR1).unwrap();
     wait_state(&mut scene.admin(), id, "done");
     let moved_and_other = keys(&target);
     assert_eq!(keys(&source) + moved_and_other, 2 * KEYS as u64);

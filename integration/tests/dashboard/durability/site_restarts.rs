@@ -4,6 +4,7 @@ use std::fs;
 
 use integration::redis_server::RedisOptions;
 use integration::{DEADLINE, Deadline, KeywayDashboard, KeywayProxy, RedisServer, wait_until};
+use rustix::process::{Signal, kill_process};
 use serde_json::json;
 
 use super::power_failures::shorten_file;
@@ -167,6 +168,9 @@ fn crash_after_failover_during_first_rewrite(site: &mut Site) -> u64 {
 
     site.scene.servers[0].kill();
     assert_eq!(site.scene.served("INCRBY {x}count 0"), format!(":{count}"));
+    let child = site.scene.servers[1].saving_child();
+    site.scene.servers[1].kill();
+    kill_process(child, Signal::KILL).unwrap();
     site.scene.servers[1].restart_with(|_| site.server.clone().parked());
     site.scene.wait_problem("is from before its last full synchronization");
     count
@@ -177,7 +181,7 @@ fn a_file_from_before_a_full_synchronization_does_not_hide_that_of_the_old_prima
     let mut site = Site::start(RedisOptions::redis7, "everysec");
     let count = crash_after_failover_during_first_rewrite(&mut site);
     site.scene.servers[0].restart_with(|_| site.server.clone().parked());
-    site.scene.wait_problem("has probably loaded older data");
+    site.scene.wait_problem("probably has older data");
     let order = json!({"order": "promote", "group": 1, "addr": site.scene.servers[0].addr()});
     site.scene.dashboard.confirm(&order).unwrap();
     assert_eq!(site.scene.served("INCRBY {x}count 0"), format!(":{count}"));
@@ -190,7 +194,8 @@ fn a_file_from_before_a_full_synchronization_serves_with_a_reported_loss_if_no_o
     let order = json!({"order": "remove_server", "group": 1, "addr": site.scene.servers[0].addr()});
     site.scene.dashboard.confirm(&order).unwrap();
     site.scene.wait_problem("has lost data and continues without it");
-    assert_eq!(site.scene.served("INCRBY {x}count 0"), ":1");
+    site.scene.wait_reply(1, "INCRBY {x}count 0", ":1");
+    assert_eq!(site.scene.served("INCR {x}count"), ":2");
 }
 
 #[test]
