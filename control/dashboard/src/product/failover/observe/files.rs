@@ -23,6 +23,7 @@ impl Comparing<'_> {
             }
         }
         for (addr, verdict) in replicas {
+            self.note_synchronization(addr);
             self.note_sizes(addr, verdict, primary);
             self.note_absence(addr, verdict, primary);
         }
@@ -30,6 +31,16 @@ impl Comparing<'_> {
         for addr in connected.map(|(addr, _)| addr.as_str()).chain([self.addr]) {
             self.note_first_rewrite(addr);
             self.record_file(addr);
+        }
+    }
+
+    /// Marks a replica as soon as it receives a snapshot, because its primary may die before the replica is
+    /// seen connected. While it loads the snapshot, it reports no file.
+    fn note_synchronization(&mut self, addr: &str) {
+        let Some(state) = self.state(addr) else { return };
+        let is_syncing = state.link.as_ref().is_some_and(|link| link.is_syncing);
+        if is_syncing && (state.aof_bytes.is_some() || self.lineage.files.contains_key(addr)) {
+            self.lineage.first_rewrites.insert(addr.to_owned(), state.run_id.clone());
         }
     }
 

@@ -184,6 +184,24 @@ fn a_file_from_before_a_full_synchronization_proves_nothing() {
 }
 
 #[test]
+fn a_replica_that_was_never_seen_connected_is_known_to_have_an_outdated_file() {
+    for (last_answer, expected) in
+        [("aof_rewrite_in_progress:1", PrimaryState::Lost), ("", PrimaryState::Serving)]
+    {
+        let mut world = durable("");
+        world.set(R, replica("r1", "x", 0, "master_sync_in_progress:1 loading:1")).look();
+        world.kill().promote(500, &[P]).members = None;
+        let promoted = file(4000, &format!("{} {last_answer}", left_at(500)));
+        world.recents = Recents::default();
+        world.set(R, primary("r1", "b", 500, &promoted)).look();
+
+        world.set(P, primary("p2", "c", 0, &parked(9000, "")));
+        let compared = world.set(R, primary("r2", "d", 0, &file(4000, ""))).look();
+        assert_eq!(compared.primary, expected, "{last_answer}");
+    }
+}
+
+#[test]
 fn the_lineage_of_the_last_release_orders_the_files() {
     let mark = r#"{"bytes":1,"offset":1,"bytes_grown":1,"offset_grown":1}"#;
     let uneven = format!(r#"{{"primary":{mark},"replica":{mark},"time":1}}"#);
