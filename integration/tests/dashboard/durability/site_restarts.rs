@@ -172,7 +172,7 @@ fn crash_after_failover_during_first_rewrite(site: &mut Site) -> u64 {
     site.scene.servers[1].kill();
     kill_process(child, Signal::KILL).unwrap();
     site.scene.servers[1].restart_with(|_| site.server.clone().parked());
-    site.scene.wait_problem("is from before its last full synchronization");
+    site.scene.wait_problem("may be from before its last full synchronization");
     count
 }
 

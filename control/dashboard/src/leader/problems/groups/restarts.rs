@@ -33,8 +33,8 @@ impl GroupFacts<'_> {
                 format!("until the in-sync replica {member} has started and loaded its data")
             }
             (None, Some(copy)) => format!(
-                "until {copy} has started and loaded its data, because the file of the primary is \
-                 from before its last full synchronization. If {copy} is lost, remove it"
+                "until {copy} has started and loaded its data, because the file of the primary may \
+                 be from before its last full synchronization. If {copy} is lost, remove it"
             ),
             (None, None) => "some seconds for a replica that may have more data".to_owned(),
         };
@@ -76,8 +76,11 @@ impl GroupFacts<'_> {
         }
         if self.compared.has_outdated_file {
             return format!(
-                "the primary {addr} has restarted while it was writing its first file after a full \
-                 synchronization, so it has probably loaded older data than {best} has"
+                "the primary {addr} has restarted, and was last seen writing its first file after \
+                 a full synchronization. So it ({} keys) probably has older data than {best} \
+                 ({} keys). To be sure, compare some keys that have changed lately",
+                self.keys(addr),
+                self.keys(best)
             );
         }
         // A file loses its end in a power failure. If that end had deletions, the primary has more
