@@ -16,9 +16,9 @@ use super::site::Site;
 use super::update::Update;
 use crate::cli::SiteTask;
 
-/// The command that checks the health. It waits, because a site that has just been changed needs some seconds
-/// to settle.
-const HEALTH: &str = "keyway admin health --wait 120";
+/// The command that checks the health. It waits, because a server that has just restarted needs minutes to
+/// copy some gigabytes, and to write its file.
+const HEALTH: &str = "keyway admin health --wait 600";
 
 /// The options of `apply` that leave the servers alone which `setup` has not installed.
 const OWN_SERVERS: &str = "--within 'rediss://*:638[1-5]'";
