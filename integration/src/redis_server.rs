@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal};
 use tempfile::TempDir;
 
 use crate::certificates::PemFiles;
@@ -313,11 +313,11 @@ impl RedisServer {
     /// # Panics
     /// When the server does not have exactly one child.
     #[must_use]
-    pub fn saving_child(&self) -> rustix::process::Pid {
+    pub fn saving_child(&self) -> Pid {
         let pid = self.process.id();
-        let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
+        let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
         let child = children.ok().and_then(|text| text.trim().parse().ok());
-        let child = child.and_then(rustix::process::Pid::from_raw);
+        let child = child.and_then(Pid::from_raw);
         child.unwrap_or_else(|| panic!("{} does not have one child", self.addr()))
     }
 

@@ -64,7 +64,20 @@ impl Control {
         // warning here. `status` reports the others.
         all.retain(|flaw| flaw.kind == ProblemKind::DifferentSettings);
         self.warn(joined(all)).await;
+        self.warn(self.unwritten_file(group, successor)).await;
         Ok(())
+    }
+
+    /// A warning if the disk of a successor still has the file from before its full synchronization.
+    fn unwritten_file(&self, group: u16, Server { addr, state }: Server<'_>) -> Option<String> {
+        let is_marked = self.histories.of(group).is_in_first_rewrite(addr, &state.run_id);
+        (is_marked && state.is_rewriting).then(|| {
+            format!(
+                "{addr} still writes its first file after a full synchronization, so its crash \
+                 would lose its data: stop no other server of group {group} until its INFO shows \
+                 aof_rewrite_in_progress:0"
+            )
+        })
     }
 
     /// Warns of the flaws of servers that were just added to groups. Warnings that clients do not notice are

@@ -3,7 +3,9 @@
 use std::fs;
 
 use integration::redis_server::RedisOptions;
-use integration::{DEADLINE, Deadline, KeywayDashboard, KeywayProxy, RedisServer, wait_until};
+use integration::{
+    AdminClient, DEADLINE, Deadline, KeywayDashboard, KeywayProxy, RedisServer, wait_until,
+};
 use rustix::process::{Signal, kill_process};
 use serde_json::json;
 
@@ -147,9 +149,9 @@ fn a_replica_with_fsync_always_only_joins_after_its_first_rewrite() {
     site.scene.wait_in_sync(1);
 }
 
-/// The replica of group 1 takes over while its disk still has the file from before its full
-/// synchronization, and crashes, too. Returns the counter that only the disk of the old primary has.
-fn crash_after_failover_during_first_rewrite(site: &mut Site) -> u64 {
+/// The replica of group 1 copies its primary, and is in sync while its disk still has the earlier file.
+/// Returns the counter that only the disk of the primary has.
+fn begin_first_rewrite(site: &mut Site) -> u64 {
     // The new dashboard has the default time for a failover.
     site.scene.restart_dashboard();
     let keys = Vec::from_iter((0..200).map(|number| format!("{{x}}{number}")));
@@ -165,7 +167,25 @@ fn crash_after_failover_during_first_rewrite(site: &mut Site) -> u64 {
     let count = site.count(30);
     site.scene.wait_in_sync(1);
     assert!(site.drill().contains("has not written its file since its last synchronization"));
+    count
+}
 
+#[test]
+fn a_planned_promotion_warns_of_a_file_from_before_a_full_synchronization() {
+    let mut site = Site::start(RedisOptions::redis7, "everysec");
+    begin_first_rewrite(&mut site);
+    let successor = &site.scene.servers[1];
+    site.scene.dashboard.expect(&json!({"order": "promote", "group": 1, "addr": successor.addr()}));
+    let events =
+        AdminClient::anonymous(site.scene.dashboard.addr()).get("/api/keyway/events").text();
+    assert!(events.contains("still writes its first file"), "{events}");
+    // This ends the rewrite.
+    assert_eq!(ask(successor.client(), "CONFIG SET appendonly no"), "+OK");
+}
+
+/// That replica takes over, and crashes, too. Returns the same counter.
+fn crash_after_failover_during_first_rewrite(site: &mut Site) -> u64 {
+    let count = begin_first_rewrite(site);
     site.scene.servers[0].kill();
     assert_eq!(site.scene.served("INCRBY {x}count 0"), format!(":{count}"));
     let child = site.scene.servers[1].saving_child();
