@@ -25,7 +25,7 @@ kinds! {
             "A primary has restarted. It loads its data, or the dashboard still compares it with \
              its replicas.",
             "Requests for its slots fail until it is checked.",
-            "Wait, and start the in-sync replica if the problem names one. If loading takes too \
+            "Wait, and start the server that the problem names, if any. If loading takes too \
              long, promote the replica that the problem names.";
         LostPrimary = "lost_primary",
             "A primary has returned with less data than another server of its group, or it is \
