@@ -145,6 +145,13 @@ fn rules_hold_while_proxies_copy_slots() {
 }
 
 #[test]
+fn rules_hold_while_dashboards_copy_slots_with_faults_of_leaders() {
+    for course in [Faults::Leaders, Faults::Delays] {
+        run_seeds(|seed| dashboards::run_copies(seed, course, None));
+    }
+}
+
+#[test]
 fn copies_of_two_proxies_do_not_wait_for_each_other() {
     movers::run_copies(4000, Course::MoverReturns, None).expect_clean();
 }
@@ -213,9 +220,7 @@ mod smoke {
 
     #[test]
     fn rules_hold_while_dashboards_copy_slots_with_faults() {
-        for course in [Faults::Leaders, Faults::Delays, Faults::All] {
-            run_seeds(|seed| dashboards::run_copies(seed, course, None));
-        }
+        run_seeds(|seed| dashboards::run_copies(seed, Faults::All, None));
     }
 }
 
