@@ -474,7 +474,8 @@ pub fn keep_state_in(command: &mut Command, dir: &Path) {
         .env_remove("KEYWAY_REDIS_SERVER")
         .env_remove("KEYWAY_REDIS8_SERVER")
         .env_remove("KEYWAY_VALKEY_SERVER")
-        .env_remove("KEYWAY_SEED");
+        .env_remove("KEYWAY_SEED")
+        .env_remove("KEYWAY_SEEDS");
 }
 
 /// Returns a command that runs a program with a hard limit of open files.
