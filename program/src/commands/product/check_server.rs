@@ -81,7 +81,7 @@ mod tests {
         check(|it| it.groups[0].servers[1].is_in_maintenance = true, ["primary", "no: it is in"]);
         for (place, expected) in [(0, "replica"), (1, "no: its keys are not on its disk")] {
             check(
-                |it| it.groups[0].servers[place].is_in_first_rewrite = true,
+                |report| report.groups[0].servers[place].is_in_first_rewrite = true,
                 ["primary", expected],
             );
         }
