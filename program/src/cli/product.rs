@@ -15,7 +15,7 @@ pub(crate) enum ProductCommand {
     Status,
     /// Succeed only if no process is down or behind; for scripts that stop a machine
     ///
-    /// All primaries must serve, and all replicas must have their keys, also in their append-only
+    /// All primaries must serve, and all servers must have their keys, also in their append-only
     /// files. All proxies, dashboards and members of the coordinator must answer. No slot may move, and
     /// no server may be in maintenance.
     Health(HealthArgs),

@@ -115,6 +115,11 @@ impl Check<'_> {
             return vec![format!("the primary {} does not serve", primary.addr)];
         }
         let mut obstacles = Vec::new();
+        // After a failover, the crash of such a primary would leave only the replicas with the keys.
+        if primary.is_in_first_rewrite && !self.is_excepted(&primary.addr) {
+            let addr = &primary.addr;
+            obstacles.push(format!("the primary {addr} does not have its keys on its disk yet"));
+        }
         for replica in replicas.iter().filter(|replica| !self.is_excepted(&replica.addr)) {
             let addr = &replica.addr;
             if replica.error.is_some() {
@@ -222,6 +227,13 @@ mod tests {
         let mut report = healthy();
         report.groups[0].servers[1].is_in_first_rewrite = true;
         assert_eq!((obstacles(&report, &["a"]), obstacles(&report, &["::2"])), (1, 0));
+    }
+
+    #[test]
+    fn a_replica_may_not_stop_before_its_primary_has_its_keys_on_its_disk() {
+        let mut report = healthy();
+        report.groups[0].servers[0].is_in_first_rewrite = true;
+        assert_eq!((obstacles(&report, &["::2"]), obstacles(&report, &["a"])), (1, 0));
     }
 
     #[test]
