@@ -249,9 +249,9 @@ pub struct ServerReport {
     #[serde(default)]
     pub has_wrong_role: bool,
     /// The server writes its first append-only file after a full synchronization. Until that ends, a
-    /// restart brings back its earlier data.
+    /// restart brings back its earlier data. `None`: the dashboard is older than 0.5.0.
     #[serde(default)]
-    pub is_in_first_rewrite: bool,
+    pub is_in_first_rewrite: Option<bool>,
     /// Whether an operator restarts it.
     #[serde(default)]
     pub is_in_maintenance: bool,

@@ -4,6 +4,7 @@ mod apply;
 mod check_server;
 mod client;
 mod ensure;
+mod first_rewrites;
 mod health;
 mod import;
 pub(super) mod keys;

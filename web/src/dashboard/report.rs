@@ -250,6 +250,7 @@ fn server(server: &GroupServer, group: &Group, overview: &ProductOverview) -> Se
     };
     let version =
         if info.contains_key("valkey_version") { "valkey_version" } else { "redis_version" };
+    let is_in_first_rewrite = overview.first_rewrites.get(&server.addr) == Some(&text("run_id"));
     ServerReport {
         addr: server.addr.clone(),
         datacenter: server.datacenter.clone(),
@@ -270,7 +271,7 @@ fn server(server: &GroupServer, group: &Group, overview: &ProductOverview) -> Se
         sync: sync.to_owned(),
         serves_reads: server.replica_group,
         has_wrong_role: overview.wrong_roles.contains(&server.addr),
-        is_in_first_rewrite: overview.first_rewrites.get(&server.addr) == Some(&text("run_id")),
+        is_in_first_rewrite: Some(is_in_first_rewrite),
         is_in_maintenance: overview.maintained.contains(&server.addr),
         priority: text("slave_priority").parse().ok(),
         error,

@@ -29,7 +29,11 @@ pub(super) fn role(
         place == 0 || report.is_synchronized(server),
         "it is not synchronized with its primary"
     );
-    ensure!(place == 0 || !server.is_in_first_rewrite, "its keys are not on its disk yet");
+    // Such a primary stays ready, because the chart only delays the stop of a primary that is ready.
+    ensure!(
+        place == 0 || server.is_in_first_rewrite != Some(true),
+        "its keys are not on its disk yet"
+    );
     Ok(if place == 0 { "primary" } else { "replica" })
 }
 
@@ -81,7 +85,7 @@ mod tests {
         check(|it| it.groups[0].servers[1].is_in_maintenance = true, ["primary", "no: it is in"]);
         for (place, expected) in [(0, "replica"), (1, "no: its keys are not on its disk")] {
             check(
-                |report| report.groups[0].servers[place].is_in_first_rewrite = true,
+                |report| report.groups[0].servers[place].is_in_first_rewrite = Some(true),
                 ["primary", expected],
             );
         }

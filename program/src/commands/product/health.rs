@@ -13,8 +13,8 @@ use admin_api::product::{GroupReport, ProblemReport, ProductReport, ProxyReport,
 use anyhow::{Result, bail};
 use tokio::time::{Instant, sleep};
 
-use super::Client;
 use super::machines::is_on;
+use super::{Client, first_rewrites};
 use crate::cli::HealthArgs;
 use crate::commands::slots::{show, warn};
 
@@ -42,7 +42,7 @@ pub(super) async fn run(dashboard: &Client<'_>, args: &HealthArgs) -> Result<Str
     let deadline = Instant::now() + Duration::from_secs(args.wait.into());
     let mut last_line = String::new();
     loop {
-        let report = dashboard.product().await;
+        let report = complete_report(dashboard).await;
         let obstacles = match &report {
             Ok(report) => Check { report, args }.obstacles(),
             Err(error) => vec![format!("the state is unknown: {error:#}")],
@@ -64,11 +64,22 @@ pub(super) async fn run(dashboard: &Client<'_>, args: &HealthArgs) -> Result<Str
     }
 }
 
+async fn complete_report(dashboard: &Client<'_>) -> Result<ProductReport> {
+    let mut report = dashboard.product().await?;
+    first_rewrites::complete(&mut report, dashboard).await?;
+    Ok(report)
+}
+
 /// The groups that have slots, but only one server. They are no obstacle, because waiting does not
 /// give them a replica, and their machines need upkeep, too.
 fn groups_without_replica(report: &ProductReport) -> Vec<u16> {
     let is_alone = |group: &&GroupReport| group.servers.len() == 1 && !group.slots.is_empty();
     report.groups.iter().filter(is_alone).map(|group| group.id).collect()
+}
+
+/// Whether the disk of a server certainly has no file from before its last full synchronization.
+fn has_current_file(server: &ServerReport) -> bool {
+    server.is_in_first_rewrite == Some(false)
 }
 
 struct Check<'c> {
@@ -116,7 +127,7 @@ impl Check<'_> {
         }
         let mut obstacles = Vec::new();
         // After a failover, the crash of such a primary would leave only the replicas with the keys.
-        if primary.is_in_first_rewrite && !self.is_excepted(&primary.addr) {
+        if !has_current_file(primary) && !self.is_excepted(&primary.addr) {
             let addr = &primary.addr;
             obstacles.push(format!("the primary {addr} does not have its keys on its disk yet"));
         }
@@ -128,7 +139,7 @@ impl Check<'_> {
                 obstacles.push(format!("the replica {addr} has not restarted since `maintenance`"));
             } else if !self.report.is_synchronized(replica) {
                 obstacles.push(format!("the replica {addr} does not have all keys yet"));
-            } else if replica.is_in_first_rewrite {
+            } else if !has_current_file(replica) {
                 obstacles
                     .push(format!("the replica {addr} does not have its keys on its disk yet"));
             }
@@ -182,6 +193,7 @@ mod tests {
             addr: addr.to_owned(),
             role: "master".to_owned(),
             lag: Some(0),
+            is_in_first_rewrite: Some(false),
             ..ServerReport::default()
         };
         let proxy = |addr: &str| ProxyReport {
@@ -225,14 +237,16 @@ mod tests {
     #[test]
     fn a_replica_must_have_its_keys_on_its_disk() {
         let mut report = healthy();
-        report.groups[0].servers[1].is_in_first_rewrite = true;
-        assert_eq!((obstacles(&report, &["a"]), obstacles(&report, &["::2"])), (1, 0));
+        for is_in_first_rewrite in [Some(true), None] {
+            report.groups[0].servers[1].is_in_first_rewrite = is_in_first_rewrite;
+            assert_eq!((obstacles(&report, &["a"]), obstacles(&report, &["::2"])), (1, 0));
+        }
     }
 
     #[test]
     fn a_replica_may_not_stop_before_its_primary_has_its_keys_on_its_disk() {
         let mut report = healthy();
-        report.groups[0].servers[0].is_in_first_rewrite = true;
+        report.groups[0].servers[0].is_in_first_rewrite = Some(true);
         assert_eq!((obstacles(&report, &["::2"]), obstacles(&report, &["a"])), (1, 0));
     }
 
