@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::power_failures::shorten_file;
 use super::scene::{Scene, ask};
+use crate::joining::admin;
 
 const VERSIONS: [fn(RedisOptions) -> RedisOptions; 3] =
     [RedisOptions::redis7, RedisOptions::redis8, RedisOptions::valkey];
@@ -179,8 +180,18 @@ fn a_planned_promotion_warns_of_a_file_from_before_a_full_synchronization() {
     let events =
         AdminClient::anonymous(site.scene.dashboard.addr()).get("/api/keyway/events").text();
     assert!(events.contains("still writes its first file"), "{events}");
+    let refusal = format!("the primary {} does not have its keys on its disk", successor.addr());
+    wait_until("`health` waits for the new primary", DEADLINE, || {
+        match admin(&site.scene.dashboard, site.scene.dir.path(), "health") {
+            Err(error) if error.contains(&refusal) => Ok(()),
+            other => Err(other),
+        }
+    });
     // This ends the rewrite.
     assert_eq!(ask(successor.client(), "CONFIG SET appendonly no"), "+OK");
+    site.scene.wait("the primary has lost its mark", |product| {
+        product["groups"][0]["servers"][0]["is_in_first_rewrite"] == false
+    });
 }
 
 /// That replica takes over, and crashes, too. Returns the same counter.
