@@ -35,11 +35,11 @@ impl Comparing<'_> {
     }
 
     /// Marks a replica as soon as it receives a snapshot, because its primary may die before the replica is
-    /// seen connected. While it loads the snapshot, it reports no file.
+    /// seen connected. While it loads the snapshot, it reports no file, so a replica that has none also
+    /// gets the mark, and keeps it until it is connected or serves.
     fn note_synchronization(&mut self, addr: &str) {
         let Some(state) = self.state(addr) else { return };
-        let is_syncing = state.link.as_ref().is_some_and(|link| link.is_syncing);
-        if is_syncing && (state.aof_bytes.is_some() || self.lineage.files.contains_key(addr)) {
+        if state.link.as_ref().is_some_and(|link| link.is_syncing) {
             self.lineage.first_rewrites.insert(addr.to_owned(), state.run_id.clone());
         }
     }

@@ -189,6 +189,8 @@ fn a_replica_that_was_never_seen_connected_is_known_to_have_an_outdated_file() {
         [("aof_rewrite_in_progress:1", PrimaryState::Lost), ("", PrimaryState::Serving)]
     {
         let mut world = durable("");
+        // Like a replica that was just added, it has no record of a file.
+        world.lineage.files.remove(R);
         world.set(R, replica("r1", "x", 0, "master_sync_in_progress:1 loading:1")).look();
         world.kill().promote(500, &[P]).members = None;
         let promoted = file(4000, &format!("{} {last_answer}", left_at(500)));
@@ -199,6 +201,15 @@ fn a_replica_that_was_never_seen_connected_is_known_to_have_an_outdated_file() {
         let compared = world.set(R, primary("r2", "d", 0, &file(4000, ""))).look();
         assert_eq!(compared.primary, expected, "{last_answer}");
     }
+}
+
+#[test]
+fn a_replica_without_a_file_loses_its_mark_when_it_is_connected() {
+    let mut world = durable("");
+    world.set(R, replica("r2", "x", 0, "master_sync_in_progress:1 loading:1")).look();
+    assert!(world.lineage.is_in_first_rewrite(R, "r2"));
+    world.set(R, replica("r2", "a", 500, UP)).look();
+    assert!(!world.lineage.is_in_first_rewrite(R, "r2"));
 }
 
 #[test]
