@@ -74,8 +74,8 @@ impl Control {
         (is_marked && state.is_rewriting).then(|| {
             format!(
                 "{addr} still writes its first file after a full synchronization, so its crash \
-                 would lose its data: stop no other server of group {group} until its INFO shows \
-                 aof_rewrite_in_progress:0"
+                 would lose its data: stop no other server of group {group} until `keyway admin \
+                 health` succeeds"
             )
         })
     }
