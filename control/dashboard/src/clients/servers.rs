@@ -228,7 +228,7 @@ impl Servers {
     }
 
     /// Adds the memory in an answer to the growth of a server. `is_passing` tells whether the current growth
-    /// is temporary, in which case the measurement begins again.
+    /// is temporary, in which case the measurement begins again. So it does while the server loads its file.
     pub(crate) fn note_memory(
         &self,
         addr: &str,
@@ -237,8 +237,9 @@ impl Servers {
     ) {
         let now = Instant::now();
         let used = ServerMemory::of(|name| info.get(name).map(String::as_str)).used;
+        let is_loading = info.get("loading").is_some_and(|value| value == "1");
         if self.contact(addr, |contact| contact.growth.is_due(now)) {
-            let note = if is_passing() { Growth::restart } else { Growth::note };
+            let note = if is_loading || is_passing() { Growth::restart } else { Growth::note };
             self.contact(addr, |contact| note(&mut contact.growth, now, used));
         }
     }
@@ -511,4 +512,22 @@ pub(crate) fn fields(info: &str) -> ServerInfo {
     let modules = Vec::from_iter(info.lines().filter_map(|line| line.strip_prefix("module:")));
     let modules = (!modules.is_empty()).then(|| (MODULES_FIELD.to_owned(), modules.join(";")));
     info.lines().filter_map(field).chain(modules).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_loading_of_a_file_is_no_growth() {
+        for (loading, expected) in [(0, Some(100)), (1, None)] {
+            let servers = Servers::new(Logins::default(), false);
+            for kilobytes in 0..10 {
+                let info = format!("loading:{loading}\r\nused_memory:{}", kilobytes * 1000);
+                servers.note_memory("a:1", &fields(&info), || false);
+                tokio::time::advance(Duration::from_secs(10)).await;
+            }
+            assert_eq!(servers.growth("a:1"), expected);
+        }
+    }
 }
