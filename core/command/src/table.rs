@@ -43,9 +43,16 @@ const PLACES: usize = 1024;
 const WITH_SECRETS: &[&str] =
     &["auth", "hello", "migrate", "config|set", "acl|setuser", "acl|genpass", "module|loadex"];
 
-/// Read-only commands that must not be sent to a replica: EVALSHA_RO because the replica may not
-/// have the script, and TOUCH because it must change the access time on the primary.
-const PRIMARY_ONLY: [&str; 2] = ["evalsha_ro", "touch"];
+/// Read-only commands that must not be sent to a replica.
+const PRIMARY_ONLY: [&str; 3] = [
+    // The replica may not have the script.
+    "evalsha_ro",
+    // It stores its result in the key. The append-only file of a replica would grow by itself, and
+    // its size would no longer show which server has the latest writes after a power failure.
+    "pfcount",
+    // It must change the access time on the primary.
+    "touch",
+];
 
 /// Commands that run or load scripts.
 const SCRIPTS: &[&str] = &[

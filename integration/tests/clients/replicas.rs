@@ -69,6 +69,26 @@ fn replicas_of_both_groups_serve_multi_key_reads() {
 }
 
 #[test]
+fn pfcount_adds_nothing_to_the_file_of_a_replica_alone() {
+    let groups = TwoGroups::with_replicas(KeywayProxy::options(), &RedisServer::options());
+    write_everywhere(&groups);
+    let (group, replica) = (Group::BOTH[0], &groups.replicas[0]);
+    let (key, visitors) = (group.key("key"), group.key("visitors"));
+    let mut client = groups.client();
+    // This shows that the connection of this client to the replica is open.
+    wait_until("the replica serves a read", DEADLINE, || {
+        client.text(&["STRLEN", &key]);
+        (replica.calls("strlen") > 0).then_some(()).ok_or("the primary has served it")
+    });
+    assert_eq!(client.text(&["PFADD", &visitors, "one"]), ":1\r\n");
+    // The second request takes the fast path.
+    for _ in 0..2 {
+        assert_eq!(client.text(&["PFCOUNT", &visitors]), ":1\r\n");
+    }
+    assert_eq!(groups.primary(group).calls("pfcount"), 2);
+}
+
+#[test]
 fn primary_only_does_not_use_replicas() {
     let options = KeywayProxy::options().config("backend_primary_only = true");
     let groups = TwoGroups::with_replicas(options, &RedisServer::options());

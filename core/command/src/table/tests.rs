@@ -144,8 +144,8 @@ fn replicas_only_get_read_only_commands() {
     for name in [&b"get"[..], b"mget", b"zrange", b"eval_ro", b"sort_ro"] {
         assert_eq!(access(name), Some(Access::Read));
     }
-    for name in [&b"set"[..], b"eval", b"evalsha", b"evalsha_ro", b"fcall", b"sort", b"touch"] {
-        assert_eq!(access(name), Some(Access::Write));
+    for name in ["set", "eval", "evalsha", "evalsha_ro", "fcall", "pfcount", "sort", "touch"] {
+        assert_eq!(access(name.as_bytes()), Some(Access::Write));
     }
 }
 
