@@ -295,6 +295,8 @@ those of the same client. These settings control it:
 | `replica_reads = \"own-writes\"` | go to the primary if the client has written to the slot within `replica_lag_max`. Recent writes of other clients can still be missing |
 | `backend_primary_only = true` | go to the primary |
 
+EVALSHA_RO, PFCOUNT and TOUCH always go to the primary. A replica may lack the script, and the other two change their keys.
+
 ## INFO and COMMAND
 
 `INFO` has the sections and fields of Redis 7.0, with the sums of all servers. See [info.md](info.md). `COMMAND` describes all commands,
