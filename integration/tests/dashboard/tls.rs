@@ -71,14 +71,12 @@ fn curl(url: &str, flags: &[&str]) -> Result<String, String> {
 /// Doubles the number of groups, and then kills the new primary. `scheme` precedes the addresses of servers.
 fn grow_and_fail(method: &str, scheme: &str) {
     let is_for_all = scheme.is_empty().to_string();
-    let mut scene = Scene::start(&[
+    let scene = Scene::start(&[
         ("MIGRATION_METHOD", method),
         ("BACKEND_TLS", &is_for_all),
         ("FAILOVER", "on"),
         ("FAILOVER_AFTER", "2s"),
     ]);
-    // On a busy machine, the target can answer the PING before a batch too late. The move then tries again.
-    scene.dashboard = scene.dashboard.allow_log("no answer within 1s");
     let options = RedisServer::options().tls(&scene.own);
     let [source, mut target] = [(); 2].map(|()| options.clone().start());
     let replica = options.replica_of(&target).start();
