@@ -55,13 +55,17 @@ async fn etcd_works_without_any_one_member() {
     }
 }
 
+/// Each test reaches the leader of the ensemble, because a member leads until its turn comes.
 mod slow {
     use super::*;
 
+    fn start_ensemble() -> Ensemble {
+        Ensemble::start_with(&format!("maxSessionTimeout={}\n", CALM.session.as_millis()))
+    }
+
     #[tokio::test]
-    async fn zookeeper_works_without_any_one_member() {
-        let limit = format!("maxSessionTimeout={}\n", CALM.session.as_millis());
-        let mut ensemble = Ensemble::start_with(&limit);
+    async fn zookeeper_works_while_any_one_member_is_killed() {
+        let mut ensemble = start_ensemble();
         let addrs = ensemble.addrs();
         for index in 0..3 {
             survives(Kind::ZooKeeper, &addrs, &format!("killed{index}"), || {
@@ -69,6 +73,14 @@ mod slow {
             })
             .await;
             ensemble.restart(index);
+        }
+    }
+
+    #[tokio::test]
+    async fn zookeeper_works_while_any_one_member_is_suspended() {
+        let mut ensemble = start_ensemble();
+        let addrs = ensemble.addrs();
+        for index in 0..3 {
             survives(Kind::ZooKeeper, &addrs, &format!("frozen{index}"), || {
                 ensemble.members()[index].freeze();
             })
