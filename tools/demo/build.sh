@@ -3,8 +3,10 @@
 
 # is_current FILE: true if the program is newer than all source files.
 is_current() {
-    [ -x "$1" ] && [ -z "$(find Cargo.lock Cargo.toml src actors config control core net program web \
-        -type f -newer "$1" -print -quit)" ]
+    local libraries
+    # The folders of the libraries that the workspace publishes, which are those of the program.
+    mapfile -t libraries < <(sed -n 's/.* version = .* path = "\([^"]*\)".*/\1/p' Cargo.toml)
+    [ -x "$1" ] && [ -z "$(find Cargo.lock Cargo.toml build.rs src "${libraries[@]}" -type f -newer "$1" -print -quit)" ]
 }
 
 # The demo builds only the features that it needs, which saves a quarter of the build time. Programs
