@@ -206,9 +206,19 @@ fn password_guesses_are_limited_and_do_not_flood_the_log() {
         compared += usize::from(cause.starts_with("invalid xauth"));
     }
     assert!((50..200).contains(&compared), "{compared}");
-    // Now even a correct password is rejected; authenticated clients are not affected.
-    let cause = guesser.put("/api/proxy/start/{x}").cause();
-    assert!(cause.starts_with("too many wrong passwords"), "{cause}");
+    // The address regains a guess five times a second, which can happen between any two requests.
+    let is_limited = |cause: &String| cause.starts_with("too many wrong passwords");
+    wait_until("even the correct password is rejected", DEADLINE, || {
+        let mut newcomer = connect("right");
+        let mut causes = (0..500).map(|_| guesser.put("/api/proxy/start/{x}").cause());
+        assert!(causes.any(|cause| is_limited(&cause)), "all guesses were compared");
+        match newcomer.get("/api/proxy/xping/{x}") {
+            reply if reply.status == 200 => Err("it was accepted".to_owned()),
+            reply if is_limited(&reply.cause()) => Ok(()),
+            reply => Err(reply.cause()),
+        }
+    });
+    // Authenticated clients are not affected.
     dashboard.get("/api/proxy/xping/{x}").expect_ok();
     wait_until("the address may try again", DEADLINE, || {
         match connect("right").get("/api/proxy/xping/{x}").status {
