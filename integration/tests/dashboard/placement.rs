@@ -191,6 +191,22 @@ fn interrupt_change(
     proxy
 }
 
+/// Waits for the end of an interrupted change that needed a promotion. The leader completes it, unless its next
+/// attempt begins during the last steps of the promotion. Then it undoes the change, and logs that reason.
+fn await_end_after_promotion(dashboard: &KeywayDashboard, rule: &str) {
+    let has_met_promotion = || {
+        dashboard.log().lines().iter().any(|line| {
+            line.field("msg") == Some("a change of the placement rules is undone")
+                && line.field("error").is_some_and(|it| it.contains("a group gets another primary"))
+        })
+    };
+    dashboard.wait_product("the change has ended", DEADLINE, |product| {
+        let placement = product.get("placement");
+        placement == Some(&json!({"rules": [rule]}))
+            || (placement == Some(&json!({"rules": []})) && has_met_promotion())
+    });
+}
+
 #[test]
 fn an_interrupted_change_waits_for_the_keys_of_primaries_that_have_restarted_empty() {
     let (dir, mut primaries) = (TempDir::new().unwrap(), [(); 2].map(|()| RedisServer::start()));
@@ -208,9 +224,7 @@ fn an_interrupted_change_waits_for_the_keys_of_primaries_that_have_restarted_emp
             .confirm(&json!({"order": "promote", "group": group, "addr": replica.addr()}))
             .unwrap();
     }
-    dashboard.wait_product("it has the rule", DEADLINE, |it| {
-        it["placement"] == json!({"rules": ["job:*"]})
-    });
+    await_end_after_promotion(&dashboard, "job:*");
     count_jobs(&proxy, 2);
 }
 
@@ -238,9 +252,7 @@ fn an_interrupted_change_waits_for_the_choice_between_two_copies_of_a_group() {
     dashboard.log().wait_for("may have keys of group 1 that the primary lacks");
     let promotion = json!({"order": "promote", "group": 1, "addr": replicas[0].addr()});
     dashboard.confirm(&promotion).unwrap();
-    dashboard.wait_product("it has the rule", DEADLINE, |product| {
-        product["placement"] == json!({"rules": ["job:*=xa"]})
-    });
+    await_end_after_promotion(&dashboard, "job:*=xa");
     count_jobs(&proxy, 2);
 }
 
