@@ -191,26 +191,22 @@ fn interrupt_change(
     proxy
 }
 
-/// Waits for the end of an interrupted change that needed a promotion. The leader completes it, unless its next
-/// attempt begins during the last steps of the promotion. Then it undoes the change, and logs that reason.
-fn await_end_after_promotion(dashboard: &KeywayDashboard, rule: &str) {
-    let has_met_promotion = || {
-        dashboard.log().lines().iter().any(|line| {
-            line.field("msg") == Some("a change of the placement rules is undone")
-                && line.field("error").is_some_and(|it| it.contains("a group gets another primary"))
-        })
-    };
-    dashboard.wait_product("the change has ended", DEADLINE, |product| {
-        let placement = product.get("placement");
-        placement == Some(&json!({"rules": [rule]}))
-            || (placement == Some(&json!({"rules": []})) && has_met_promotion())
-    });
+/// Runs the promotion that an interrupted change waits for. The leader would undo the change if it resumed it during the
+/// last steps of the promotion. It cannot resume it while the primary of the other group is frozen.
+fn promote_before_the_change_resumes(
+    dashboard: &KeywayDashboard,
+    promotion: &Value,
+    other_primary: &mut RedisServer,
+) {
+    other_primary.freeze();
+    dashboard.confirm(promotion).expect("promote the replica");
+    other_primary.thaw();
 }
 
 #[test]
 fn an_interrupted_change_waits_for_the_keys_of_primaries_that_have_restarted_empty() {
     let (dir, mut primaries) = (TempDir::new().unwrap(), [(); 2].map(|()| RedisServer::start()));
-    let replicas = primaries.each_ref().map(|it| RedisServer::options().replica_of(it).start());
+    let mut replicas = primaries.each_ref().map(|it| RedisServer::options().replica_of(it).start());
     let mut dashboard = KeywayDashboard::in_directory(dir.path());
     let proxy = interrupt_change(&mut dashboard, [&primaries, &replicas], "job:*");
     for server in &mut primaries {
@@ -219,19 +215,21 @@ fn an_interrupted_change_waits_for_the_keys_of_primaries_that_have_restarted_emp
     }
     dashboard = KeywayDashboard::in_directory(dir.path());
     dashboard.log().wait_for("may not have the data of group");
-    for (group, replica) in (1..).zip(&replicas) {
-        dashboard
-            .confirm(&json!({"order": "promote", "group": group, "addr": replica.addr()}))
-            .unwrap();
-    }
-    await_end_after_promotion(&dashboard, "job:*");
+    dashboard
+        .confirm(&json!({"order": "promote", "group": 1, "addr": replicas[0].addr()}))
+        .unwrap();
+    let promotion = json!({"order": "promote", "group": 2, "addr": replicas[1].addr()});
+    promote_before_the_change_resumes(&dashboard, &promotion, &mut replicas[0]);
+    dashboard.wait_product("it has the rule", DEADLINE, |it| {
+        it["placement"] == json!({"rules": ["job:*"]})
+    });
     count_jobs(&proxy, 2);
 }
 
 #[test]
 fn an_interrupted_change_waits_for_the_choice_between_two_copies_of_a_group() {
     let dir = TempDir::new().unwrap();
-    let primaries = [(); 2].map(|()| RedisServer::start());
+    let mut primaries = [(); 2].map(|()| RedisServer::start());
     let replicas =
         primaries.each_ref().map(|primary| RedisServer::options().replica_of(primary).start());
     let mut dashboard = KeywayDashboard::in_directory(dir.path());
@@ -251,8 +249,10 @@ fn an_interrupted_change_waits_for_the_choice_between_two_copies_of_a_group() {
     dashboard = KeywayDashboard::in_directory(dir.path());
     dashboard.log().wait_for("may have keys of group 1 that the primary lacks");
     let promotion = json!({"order": "promote", "group": 1, "addr": replicas[0].addr()});
-    dashboard.confirm(&promotion).unwrap();
-    await_end_after_promotion(&dashboard, "job:*=xa");
+    promote_before_the_change_resumes(&dashboard, &promotion, &mut primaries[1]);
+    dashboard.wait_product("it has the rule", DEADLINE, |product| {
+        product["placement"] == json!({"rules": ["job:*=xa"]})
+    });
     count_jobs(&proxy, 2);
 }
 
