@@ -2,6 +2,8 @@
 //!
 //! Each task is a module with one entry point.
 
+#[cfg(test)]
+mod demo_tests;
 mod format;
 mod gen_commands;
 mod gen_docs;

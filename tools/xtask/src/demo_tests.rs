@@ -1,16 +1,20 @@
 //! `./demo` reuses a program only if none of its source files has changed since its build.
+//!
+//! This is no integration test, because Cargo would then compile the crate twice.
 
+use std::env;
 use std::fs;
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::process;
 use std::process::Command;
 use std::time::Duration;
 use std::time::SystemTime;
 
 use anyhow::Result;
 
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+use crate::repository::root;
 
 const BEFORE_THE_BUILD: u64 = 1;
 const AT_THE_BUILD: u64 = 2;
@@ -20,11 +24,11 @@ const AFTER_THE_BUILD: u64 = 3;
 fn libraries() -> Result<Vec<String>> {
     let output = Command::new(env!("CARGO"))
         .args(["tree", "--locked", "--package=keyway", "--edges=normal", "--prefix=none"])
-        .current_dir(ROOT)
+        .current_dir(root())
         .output()?;
     anyhow::ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     // A local crate has a line like `keyway-net v0.5.0 (ROOT/net)`.
-    let start = format!("({}/", fs::canonicalize(ROOT)?.display());
+    let start = format!("({}/", fs::canonicalize(root())?.display());
     let tree = String::from_utf8(output.stdout)?;
     let folders = tree.lines().filter_map(|line| line.split_once(&start)?.1.split_once(')'));
     let mut folders = Vec::from_iter(folders.map(|(folder, _)| folder.to_owned()));
@@ -44,19 +48,21 @@ fn touch(path: &Path, seconds: u64) -> Result<()> {
 
 fn is_program_current(checkout: &Path) -> Result<bool> {
     let script = r#"zookeeper=false; source "$0/tools/demo/build.sh"; is_current keyway"#;
-    Ok(Command::new("bash").args(["-c", script, ROOT]).current_dir(checkout).status()?.success())
+    let status =
+        Command::new("bash").args(["-c", script]).arg(root()).current_dir(checkout).status()?;
+    Ok(status.success())
 }
 
 #[test]
 fn a_change_of_any_source_outdates_the_program() -> Result<()> {
-    let checkout = Path::new(env!("CARGO_TARGET_TMPDIR")).join("demo-checkout");
+    let checkout = env::temp_dir().join(format!("keyway-demo-checkout-{}", process::id()));
     let mut sources =
         ["Cargo.lock", "Cargo.toml", "build.rs", "src/main.rs"].map(String::from).to_vec();
     sources.extend(libraries()?.iter().map(|folder| format!("{folder}/src/lib.rs")));
     assert!(sources.contains(&"relay/src/lib.rs".to_owned()), "{sources:?}");
 
     fs::create_dir_all(&checkout)?;
-    fs::copy(Path::new(ROOT).join("Cargo.toml"), checkout.join("Cargo.toml"))?;
+    fs::copy(root().join("Cargo.toml"), checkout.join("Cargo.toml"))?;
     for source in &sources {
         touch(&checkout.join(source), BEFORE_THE_BUILD)?;
     }
@@ -70,5 +76,5 @@ fn a_change_of_any_source_outdates_the_program() -> Result<()> {
         assert!(!is_program_current(&checkout)?, "{source}");
         touch(&checkout.join(source), BEFORE_THE_BUILD)?;
     }
-    Ok(())
+    Ok(fs::remove_dir_all(&checkout)?)
 }
