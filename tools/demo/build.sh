@@ -28,14 +28,24 @@ find_keyway() {
     KEYWAY_BIN=$(command -v keyway) && say "Using $KEYWAY_BIN"
 }
 
+# Prints the flags that shorten the build of the C libraries.
+quick_c_flags() {
+    # zstd otherwise forces inlining even without optimization. Nobody reads the warnings about C libraries.
+    local flags=(-DZSTD_NO_INLINE -w)
+    # GCC only tracks macros for its messages. Clang refuses this flag.
+    local untracked_macros=-ftrack-macro-expansion=0
+    if "${CC:-cc}" "$untracked_macros" -E - </dev/null >/dev/null 2>&1; then flags+=("$untracked_macros"); fi
+    echo "${flags[*]}"
+}
+
 # Builds the program, with the progress display of Cargo, and sets KEYWAY_BIN.
 build_keyway() {
     bash .ci/packages cc:build-essential
     command -v cargo >/dev/null ||
         die 'cargo is missing; install it from https://rustup.rs, then run ./demo again'
     say 'Building Keyway without optimization. The first build takes about two minutes on two cores.'
-    # zstd otherwise forces inlining even without optimization. Nobody reads the warnings about C libraries.
-    CFLAGS="${CFLAGS-} -DZSTD_NO_INLINE -w" bash .ci/compile \
+    # A release has the small variant of aws-lc too, which leaves out large tables and the code for AVX-512.
+    CFLAGS="${CFLAGS-} $(quick_c_flags)" AWS_LC_SYS_SMALL=1 bash .ci/compile \
         build --profile quick --locked --package keyway --no-default-features "${features[@]}" ||
         die 'the build has failed'
     KEYWAY_BIN=$demo_bin
