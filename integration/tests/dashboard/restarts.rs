@@ -198,41 +198,54 @@ fn no_slot_migrates_from_a_primary_that_has_lost_its_keys() {
     assert_eq!(target.client().text(&["DBSIZE"]), ":100\r\n");
 }
 
+fn restart_with_all_data() -> Case {
+    Case::new("with all data", |group| loses_no_key(group, 0, Disk::AppendOnlyFile, 0))
+        .option("appendonly", "yes")
+}
+
+fn restart_after(disk: Disk, delay_ms: u64) -> Case {
+    let name = format!("{disk:?} after {delay_ms} ms");
+    Case::new(&name, move |group| loses_no_key(group, 0, disk, delay_ms))
+}
+
+fn second_restart_after(disk: Disk, delay_ms: u64) -> Case {
+    let name = format!("{disk:?} after {delay_ms} ms, within the pause");
+    Case::new(&name, move |group| loses_no_key_within_the_pause(group, disk, delay_ms))
+}
+
+/// Each product has a few cases. An unoptimized dashboard would need a whole core for all their failovers,
+/// and on a busy machine it could not park the replicas in time.
+#[test]
+fn no_key_is_lost_whenever_a_primary_restarts() {
+    const CASES_PER_PRODUCT: usize = 5;
+    let mut all = vec![restart_with_all_data()];
+    for disk in [Disk::Empty, Disk::OldSnapshot] {
+        all.extend(DELAYS_MS.map(|delay_ms| restart_after(disk, delay_ms)));
+        all.extend(SECOND_DELAYS_MS.map(|delay_ms| second_restart_after(disk, delay_ms)));
+    }
+    std::thread::scope(|scope| {
+        while !all.is_empty() {
+            let part = all.split_off(all.len().saturating_sub(CASES_PER_PRODUCT));
+            scope.spawn(|| cases::run(&[], part));
+        }
+    });
+}
+
 mod smoke {
     use super::*;
 
-    /// Restarts with this disk after each delay.
-    fn restarts_with(disk: Disk) -> Vec<Case> {
-        let mut all = Vec::new();
-        for delay in DELAYS_MS {
-            let name = format!("{disk:?} after {delay} ms");
-            all.push(Case::new(&name, move |group| loses_no_key(group, 0, disk, delay)));
-        }
-        for delay in SECOND_DELAYS_MS {
-            let name = format!("{disk:?} after {delay} ms, within the pause");
-            all.push(Case::new(&name, move |group| {
-                loses_no_key_within_the_pause(group, disk, delay);
-            }));
-        }
-        all
-    }
-
-    /// Each product has a few cases. An unoptimized dashboard would need a whole core for all their failovers,
-    /// and on a busy machine it could not park the replicas in time.
+    /// Each disk, and a restart before, during and after a failover. The test with the same name above has all
+    /// combinations, which keep more than one core busy.
     #[test]
     fn no_key_is_lost_whenever_a_primary_restarts() {
-        const CASES_PER_PRODUCT: usize = 5;
-        let complete =
-            Case::new("with all data", |group| loses_no_key(group, 0, Disk::AppendOnlyFile, 0));
-        let mut all = vec![complete.option("appendonly", "yes")];
-        all.extend(restarts_with(Disk::Empty));
-        all.extend(restarts_with(Disk::OldSnapshot));
-        std::thread::scope(|scope| {
-            while !all.is_empty() {
-                let part = all.split_off(all.len().saturating_sub(CASES_PER_PRODUCT));
-                scope.spawn(|| cases::run(&[], part));
-            }
-        });
+        let examples = vec![
+            restart_with_all_data(),
+            restart_after(Disk::Empty, 0),
+            restart_after(Disk::OldSnapshot, 5200),
+            restart_after(Disk::Empty, 7000),
+            second_restart_after(Disk::OldSnapshot, 0),
+        ];
+        cases::run(&[], examples);
     }
 
     #[test]
